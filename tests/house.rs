@@ -18,8 +18,8 @@ mod diagram;
 mod group_imports;
 #[path = "house/pictures.rs"]
 mod pictures;
-#[path = "house/walks.rs"]
-mod walks;
+#[path = "house/call_paths.rs"]
+mod call_paths;
 
 use kafka_coordination::fetch::{
     CacheConfig, CacheStats, FetchAnswer, FetchCache, FetchContext, FetchPartition, FetchRequest,
@@ -86,9 +86,9 @@ fn source() -> Vec<(PathBuf, String)> {
 
 /// The lines that are compiled into the library, numbered from 1. Excludes comments, and everything
 /// from the first `#[cfg(test)]` module on, which is at the end of a file.
-fn library_lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
-    let tests = text.find("#[cfg(test)]\nmod ").unwrap_or(text.len());
-    let library = text.get(..tests).unwrap_or_default();
+fn library_lines(contents: &str) -> impl Iterator<Item = (usize, &str)> {
+    let tests = contents.find("#[cfg(test)]\nmod ").unwrap_or(contents.len());
+    let library = contents.get(..tests).unwrap_or_default();
     let lines = library.lines().enumerate().map(|(index, line)| (index + 1, line.trim()));
     lines.filter(|(_, line)| !line.starts_with("//"))
 }
@@ -101,10 +101,10 @@ fn has_word(line: &str, word: &str) -> bool {
 }
 
 /// The lines that use the standard library without a preceding `#[cfg]` for the feature `std`.
-fn ungated_std(text: &str) -> Vec<usize> {
+fn ungated_std(contents: &str) -> Vec<usize> {
     let mut gated = false;
     let mut found = Vec::new();
-    for (number, line) in library_lines(text) {
+    for (number, line) in library_lines(contents) {
         if line.starts_with("#[") {
             gated |= line.starts_with("#[cfg(")
                 && line.contains("feature = \"std\"")
@@ -122,7 +122,7 @@ fn ungated_std(text: &str) -> Vec<usize> {
 }
 
 /// The lines of a file in `src` that import a module of the same or a higher level.
-fn layering_violations(path: &Path, text: &str) -> Vec<usize> {
+fn layering_violations(path: &Path, contents: &str) -> Vec<usize> {
     let top =
         path.components().next().unwrap().as_os_str().to_str().unwrap().trim_end_matches(".rs");
     if top == "lib" || top == "wire" {
@@ -135,7 +135,7 @@ fn layering_violations(path: &Path, text: &str) -> Vec<usize> {
         .filter(|&&module| module != top)
         .map(|module| format!("crate::{module}"))
         .collect();
-    let lines = library_lines(text)
+    let lines = library_lines(contents)
         .filter(|(_, line)| forbidden.iter().any(|module| has_word(line, module)));
     lines.map(|(number, _)| number).collect()
 }
@@ -185,13 +185,13 @@ fn bad_code_lines<'a>(
     found
 }
 
-fn numbered(text: &str) -> impl Iterator<Item = (usize, &str)> {
-    text.lines().enumerate().map(|(index, line)| (index + 1, line))
+fn numbered(contents: &str) -> impl Iterator<Item = (usize, &str)> {
+    contents.lines().enumerate().map(|(index, line)| (index + 1, line))
 }
 
 /// The Markdown in the doc comments of a Rust file.
-fn docs(text: &str) -> impl Iterator<Item = (usize, &str)> {
-    numbered(text).filter_map(|(number, line)| {
+fn docs(contents: &str) -> impl Iterator<Item = (usize, &str)> {
+    numbered(contents).filter_map(|(number, line)| {
         let line = line.trim_start();
         if line.contains("doc = \"```") {
             // A fence that depends on a feature appears twice.
@@ -204,19 +204,19 @@ fn docs(text: &str) -> impl Iterator<Item = (usize, &str)> {
 
 #[test]
 fn std_is_only_used_with_the_std_feature() {
-    for (path, text) in source() {
+    for (path, contents) in source() {
         // All of `wire` is gated by a feature that enables `std`.
         if !path.starts_with("wire") {
-            assert_eq!(ungated_std(&text), Vec::<usize>::new(), "lines of src/{}", path.display());
+            assert_eq!(ungated_std(&contents), Vec::<usize>::new(), "lines of src/{}", path.display());
         }
     }
 }
 
 #[test]
 fn no_state_machine_imports_another_or_the_wire_module() {
-    for (path, text) in source() {
+    for (path, contents) in source() {
         assert_eq!(
-            layering_violations(&path, &text),
+            layering_violations(&path, &contents),
             Vec::<usize>::new(),
             "lines of src/{}",
             path.display()
@@ -227,8 +227,8 @@ fn no_state_machine_imports_another_or_the_wire_module() {
 /// The compiler checks the examples with their hidden lines, as doc tests.
 #[test]
 fn doc_examples_hide_no_required_lines() {
-    for (path, text) in source() {
-        let found = bad_code_lines(docs(&text), &HIDDEN);
+    for (path, contents) in source() {
+        let found = bad_code_lines(docs(&contents), &HIDDEN);
         assert_eq!(found, Vec::<usize>::new(), "lines of src/{}", path.display());
     }
     // A rendered README shows hidden lines, so none is allowed.
@@ -259,7 +259,7 @@ fn ungated_std_is_detected() {
 
 #[test]
 fn layering_violations_are_detected() {
-    let found = |path: &str, text| layering_violations(Path::new(path), text);
+    let found = |path: &str, contents| layering_violations(Path::new(path), contents);
     assert_eq!(found("fetch/cache.rs", "use crate::topic::X;\nuse crate::producer::Y;\n"), [2]);
     assert_eq!(found("fetch/cache.rs", "use crate::wire::X;\n"), [1]);
     assert_eq!(found("metadata/image.rs", "use crate::fetch::X;\n"), [1]);
@@ -273,7 +273,7 @@ fn layering_violations_are_detected() {
 
 #[test]
 fn bad_code_lines_are_detected() {
-    let found = |text: &str| bad_code_lines(docs(text), &HIDDEN);
+    let found = |contents: &str| bad_code_lines(docs(contents), &HIDDEN);
     let wide = "x".repeat(CODE_WIDTH + 1);
     assert_eq!(found("/// ```\n/// # use a::B;\n/// let b = B;\n/// ```\n"), [2]);
     assert_eq!(found("//! # Title\n//! ```\n//! #\n//! # Ok::<(), E>(())\n//! ```\n"), [3]);

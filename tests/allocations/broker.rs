@@ -4,7 +4,7 @@ use crate::allocations;
 use crate::steady::{commit_on_broker_layer, commit_on_state_machines, produce_on_broker_layer, produce_on_state_machines};
 
 /// Returns the allocation count of 100 steps after 10 warm-up steps, and the final log end offset.
-fn steady(mut step: impl FnMut() -> i64) -> (u64, i64) {
+fn measure_steady_state(mut step: impl FnMut() -> i64) -> (u64, i64) {
     let mut steps = |count| (0..count).fold(0, |_, _| step());
     let mut end_offset = steps(10);
     (allocations(|| end_offset = steps(100)), end_offset)
@@ -12,15 +12,15 @@ fn steady(mut step: impl FnMut() -> i64) -> (u64, i64) {
 
 #[test]
 fn a_steady_produce_allocates_nothing() {
-    assert_eq!(steady(produce_on_state_machines(3)), (0, 330));
-    assert_eq!(steady(produce_on_broker_layer(3)), (0, 330));
+    assert_eq!(measure_steady_state(produce_on_state_machines(3)), (0, 330));
+    assert_eq!(measure_steady_state(produce_on_broker_layer(3)), (0, 330));
 }
 
 #[test]
 fn the_broker_layer_adds_no_allocation_to_a_steady_commit() {
     // The `broker` layer encodes each batch. The baseline, which calls the state machine directly,
     // encodes none.
-    let (machines, layer) = (steady(commit_on_state_machines(|_| {})), steady(commit_on_broker_layer()));
+    let (machines, layer) = (measure_steady_state(commit_on_state_machines(|_| {})), measure_steady_state(commit_on_broker_layer()));
     assert_eq!(layer.1, machines.1);
     assert!(layer.0 <= machines.0, "{} allocations against {}", layer.0, machines.0);
 }

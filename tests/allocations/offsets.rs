@@ -11,7 +11,7 @@ const TIME: Timestamp = Timestamp::from_millis(1_000);
 
 /// Commits the offsets of 20 partitions. The append to the log ends with `result`.
 fn commit(offsets: &mut Offsets, version: i16, metadata: &str, result: Result<i64, ErrorCode>) {
-    let part = |partition| OffsetToCommit {
+    let offset_to_commit = |partition| OffsetToCommit {
         topic: "orders",
         topic_id: TopicId::from_u128(1),
         partition,
@@ -19,12 +19,12 @@ fn commit(offsets: &mut Offsets, version: i16, metadata: &str, result: Result<i6
         leader_epoch: None,
         metadata,
     };
-    let parts: [_; 20] = core::array::from_fn(|partition| part(i32::try_from(partition).unwrap()));
+    let partitions: [_; 20] = core::array::from_fn(|partition| offset_to_commit(i32::try_from(partition).unwrap()));
     // With a generation id this is a member's commit, which fails: the group has no members.
     let epoch = if version == 8 { 3 } else { -1 };
     let caller = Caller { version, member_id: "", instance_id: None, epoch };
     let (group_id, retention_ms) = ("billing", None);
-    let commit = CommitOffsets { group_id, caller, retention_ms, offsets: &parts };
+    let commit = CommitOffsets { group_id, caller, retention_ms, offsets: &partitions };
     offsets.commit(RequestId(1), &commit, None, NOW, TIME);
     while let Some(effect) = offsets.poll_effect() {
         if let OffsetsEffect::Append(write) = effect {
@@ -80,7 +80,7 @@ fn failed_writes_leak_no_memory() {
 /// Each group commits the offsets of 20 partitions of one topic, without metadata.
 #[test]
 fn an_offset_takes_at_most_48_bytes() {
-    let parts: Vec<_> = (0..20)
+    let partitions: Vec<_> = (0..20)
         .map(|partition| OffsetToCommit {
             topic: "orders",
             topic_id: TopicId::from_u128(1),
@@ -96,7 +96,7 @@ fn an_offset_takes_at_most_48_bytes() {
         let caller = Caller { version: 9, member_id: "", instance_id: None, epoch: -1 };
         for group in 0..10_000 {
             let group_id = &format!("group-{group:06}");
-            let commit = CommitOffsets { group_id, caller, retention_ms: None, offsets: &parts };
+            let commit = CommitOffsets { group_id, caller, retention_ms: None, offsets: &partitions };
             offsets.commit(RequestId(1), &commit, None, NOW, TIME);
             while let Some(effect) = offsets.poll_effect() {
                 if let OffsetsEffect::Append(write) = effect {

@@ -70,8 +70,8 @@ fn batches_in_sequence_and_duplicates_allocate_nothing() {
                     let batch = data(producer, sequence, states.map_end_offset(), false);
                     write(&mut states, &[batch]);
                     let mut append = states.begin(Origin::Client);
-                    let again = states.push(&mut append, &batch_at_end(&batch, &states));
-                    assert!(matches!(again, Ok(ProducerVerdict::Duplicate(_))));
+                    let retry = states.push(&mut append, &batch_at_end(&batch, &states));
+                    assert!(matches!(retry, Ok(ProducerVerdict::Duplicate(_))));
                 }
             }
         });

@@ -35,7 +35,7 @@ fn send_delayed_fetch(host: &mut Host, id: i32, max_wait_ms: i32) {
 }
 
 #[test]
-fn a_delayed_fetch_that_expires_costs_the_same_however_many_wait() {
+fn expiring_a_delayed_fetch_allocates_the_same_however_many_are_delayed() {
     const EXPIRED: u64 = 50;
     for waiting in [100, 10_000] {
         let mut host = Host::single_voter_leader();

@@ -70,11 +70,11 @@ fn transaction(
     call_at(coordinator, now, |it, env| it.end_transaction(RequestId(2), &end, env)).unwrap()
 }
 
-fn start(coordinator: &mut TransactionCoordinator, transactional_id: &str) -> ProducerKey {
-    start_with(coordinator, transactional_id, 60_000)
+fn init_producer(coordinator: &mut TransactionCoordinator, transactional_id: &str) -> ProducerKey {
+    init_producer_with_timeout(coordinator, transactional_id, 60_000)
 }
 
-fn start_with(
+fn init_producer_with_timeout(
     coordinator: &mut TransactionCoordinator,
     transactional_id: &str,
     timeout_ms: i32,
@@ -97,7 +97,7 @@ fn a_transaction_allocates_nothing() {
     call(&mut coordinator, TransactionCoordinator::loaded);
     let ids = ["payments-0", "payments-1", "payments-2"];
     let topic = TopicName::from("orders");
-    let mut producers = ids.map(|id| start(&mut coordinator, id));
+    let mut producers = ids.map(|id| init_producer(&mut coordinator, id));
     let mut seconds = 0;
     let mut round = |coordinator: &mut TransactionCoordinator| {
         seconds += 1;
@@ -123,7 +123,7 @@ fn a_transaction_allocates_nothing() {
 fn the_check_for_expired_ids_allocates_nothing() {
     let mut coordinator = TransactionCoordinator::new(TransactionConfig::default(), 1);
     call(&mut coordinator, TransactionCoordinator::loaded);
-    start(&mut coordinator, "payments-0");
+    init_producer(&mut coordinator, "payments-0");
     let count = allocations(|| {
         for hour in 1..1_000 {
             let now = Monotonic::from_millis(hour * 3_600_000 + 5);
@@ -136,14 +136,14 @@ fn the_check_for_expired_ids_allocates_nothing() {
 
 /// Each transaction has an earlier deadline than the previous one.
 #[test]
-fn a_timeout_that_gets_shorter_takes_no_memory() {
+fn shortening_the_transaction_timeout_leaks_no_memory() {
     let mut coordinator = TransactionCoordinator::new(TransactionConfig::default(), 1);
     let topic = TopicName::from("orders");
     let now = Monotonic::from_millis(5);
     call(&mut coordinator, TransactionCoordinator::loaded);
     let memory = allocation_counter::measure(|| {
         for shorter in 0..5_000 {
-            let producer = start_with(&mut coordinator, "payments-0", 900_000 - shorter);
+            let producer = init_producer_with_timeout(&mut coordinator, "payments-0", 900_000 - shorter);
             transaction(&mut coordinator, "payments-0", producer, &topic, now);
         }
     });
@@ -159,7 +159,7 @@ fn bytes_per_id(count: i64) -> [u64; 2] {
     let mut producers = Vec::with_capacity(ids.len());
     let started = allocation_counter::measure(|| {
         call(&mut coordinator, TransactionCoordinator::loaded);
-        producers.extend(ids.iter().map(|id| start(&mut coordinator, id)));
+        producers.extend(ids.iter().map(|id| init_producer(&mut coordinator, id)));
     });
     let used = allocation_counter::measure(|| {
         for (id, producer) in ids.iter().zip(&producers) {

@@ -11,7 +11,7 @@ use kafka_coordination::fetch::{
 };
 use kafka_coordination::{ErrorCode, Monotonic, Random, TopicId, TopicName};
 
-const MODES: [ChangeTracking; 2] = [ChangeTracking::Off, ChangeTracking::On];
+const TRACKING_MODES: [ChangeTracking; 2] = [ChangeTracking::Off, ChangeTracking::On];
 
 /// The number of rounds that are measured after the warm-up.
 const MEASURED_ROUNDS: i32 = 20;
@@ -48,8 +48,8 @@ fn ten_partitions() -> [PartitionRequest; 10] {
     core::array::from_fn(|index| partition(i32::try_from(index).expect("below ten"), 100))
 }
 
-fn topic(number: usize, partitions: &[PartitionRequest]) -> RequestTopic<'_> {
-    RequestTopic { id: TopicId::from_u128(number as u128 + 1), name: "", partitions }
+fn topic(ordinal: usize, partitions: &[PartitionRequest]) -> RequestTopic<'_> {
+    RequestTopic { id: TopicId::from_u128(ordinal as u128 + 1), name: "", partitions }
 }
 
 /// A cache and the broker code that calls it, which reuses its buffers across fetches.
@@ -104,7 +104,7 @@ impl Host {
     /// Opens a session with `partitions` partitions, ten per topic. Returns the session id.
     fn open(&mut self, partitions: usize) -> i32 {
         let ten = ten_partitions();
-        let topics: Vec<_> = (0..partitions / 10).map(|number| topic(number, &ten)).collect();
+        let topics: Vec<_> = (0..partitions / 10).map(|ordinal| topic(ordinal, &ten)).collect();
         let response = self.serve_idle(&request(0, 0, &topics));
         assert_ne!(response.session_id, 0);
         response.session_id
@@ -136,7 +136,7 @@ fn the_allocation_counter_detects_allocations() {
 
 #[test]
 fn an_idle_fetch_allocates_nothing() {
-    for tracking in MODES {
+    for tracking in TRACKING_MODES {
         for partitions in [10, 10_000] {
             let mut host = Host::tracking(tracking);
             let id = host.open(partitions);
@@ -152,23 +152,23 @@ fn an_idle_fetch_allocates_nothing() {
 
 #[test]
 fn a_fetch_with_one_percent_of_its_partitions_changed_allocates_nothing() {
-    for tracking in MODES {
+    for tracking in TRACKING_MODES {
         let mut host = Host::tracking(tracking);
         let id = host.open(10_000);
         // One partition of every tenth topic changes: partitions 3 and 4 alternate.
         let (one, other) = ([partition(3, 200)], [partition(4, 200)]);
         let tenth = (0..1000).step_by(10);
-        let ones: Vec<_> = tenth.clone().map(|number| topic(number, &one)).collect();
-        let others: Vec<_> = tenth.map(|number| topic(number, &other)).collect();
+        let even_round: Vec<_> = tenth.clone().map(|ordinal| topic(ordinal, &one)).collect();
+        let odd_round: Vec<_> = tenth.map(|ordinal| topic(ordinal, &other)).collect();
         // Partitions that return records move to the end of the session. The gaps that they leave
         // are compacted every hundred rounds.
         let count = allocations_after(150, |epoch| {
-            let (turn, topics) = if epoch % 2 == 0 { (3, &ones) } else { (4, &others) };
+            let (changed_partition, topics) = if epoch % 2 == 0 { (3, &even_round) } else { (4, &odd_round) };
             for topic in topics {
-                host.cache.mark(topic.id, "a-topic", turn, Change::HighWatermark, |_| {});
+                host.cache.mark(topic.id, "a-topic", changed_partition, Change::HighWatermark, |_| {});
             }
             let response = host.serve(&request(id, epoch, topics), |it| {
-                let is_served = it.params.fetch_offset == 200 && it.partition == turn;
+                let is_served = it.params.fetch_offset == 200 && it.partition == changed_partition;
                 let records = if is_served { 1000 } else { 0 };
                 PartitionRead::new(it.slot, 100, 0).with_records(records)
             });
@@ -182,7 +182,7 @@ fn a_fetch_with_one_percent_of_its_partitions_changed_allocates_nothing() {
 
 #[test]
 fn a_fetch_with_all_partitions_changed_allocates_nothing() {
-    for tracking in MODES {
+    for tracking in TRACKING_MODES {
         let mut host = Host::tracking(tracking);
         let id = host.open(1000);
         let count = allocations_after(5, |epoch| {
@@ -199,7 +199,7 @@ fn a_fetch_with_all_partitions_changed_allocates_nothing() {
 #[test]
 fn a_session_that_replaces_a_closed_one_allocates_nothing() {
     let ten = ten_partitions();
-    let topics: Vec<_> = (0..10).map(|number| topic(number, &ten)).collect();
+    let topics: Vec<_> = (0..10).map(|ordinal| topic(ordinal, &ten)).collect();
     let mut host = Host::tracking(ChangeTracking::Off);
     let mut id = 0;
     let count = allocations_after(20, |_| {
@@ -230,8 +230,8 @@ fn a_mark_allocates_nothing() {
     let ids: Vec<i32> = (0..20).map(|_| host.open(1000)).collect();
     let count = allocations_after(5, |epoch| {
         let mut marked = 0;
-        for number in 0..100_u128 {
-            let id = TopicId::from_u128(number + 1);
+        for ordinal in 0..100_u128 {
+            let id = TopicId::from_u128(ordinal + 1);
             host.cache.mark(id, "a-topic", 3, Change::HighWatermark, |_| marked += 1);
         }
         assert_eq!(marked, 100 * ids.len());
@@ -265,7 +265,7 @@ fn a_fetch_among_ten_thousand_sessions_allocates_nothing() {
 }
 
 #[test]
-fn a_refused_or_throttled_fetch_allocates_nothing() {
+fn a_rejected_or_throttled_fetch_allocates_nothing() {
     let mut host = Host::tracking(ChangeTracking::On);
     let id = host.open(1000);
     let names = |_: TopicId| None;
@@ -301,25 +301,25 @@ fn an_idle_fetch_visits_nothing_however_big_its_session_is() {
 
 /// Opens a session without topic ids, with two topics that no other session has. One of its fetches
 /// gets no response.
-fn abandon_session(host: &mut Host, number: u32) {
-    let names = [format!("topic-{number}"), format!("other-{number}")];
+fn abandon_session(host: &mut Host, ordinal: u32) {
+    let names = [format!("topic-{ordinal}"), format!("other-{ordinal}")];
     let ten = ten_partitions();
     let topics =
         names.each_ref().map(|name| RequestTopic { id: TopicId::ZERO, name, partitions: &ten });
     let version = 12;
-    let principal = u64::from(number);
-    host.now = Monotonic::from_millis(i64::from(number) * 10);
+    let principal = u64::from(ordinal);
+    host.now = Monotonic::from_millis(i64::from(ordinal) * 10);
     let full = FetchRequest { version, principal, ..request(0, 0, &topics[..1]) };
     let id = host.serve_idle(&full).session_id;
     if id != 0 {
         let grown = FetchRequest { version, ..request(id, 1, &topics[1..]) };
-        let unanswered = host.cache.begin(&grown, &|_| None, host.now);
-        drop(unanswered);
+        let dropped = host.cache.begin(&grown, &|_| None, host.now);
+        drop(dropped);
     }
 }
 
 #[test]
-fn a_flood_of_throw_away_sessions_costs_bounded_memory() {
+fn a_flood_of_abandoned_sessions_costs_bounded_memory() {
     for (slots, eviction_ms, sessions) in [(80, 1000, 100_000), (400, 50, 40_000)] {
         let config = CacheConfig::default()
             .with_slots(slots)
@@ -329,9 +329,9 @@ fn a_flood_of_throw_away_sessions_costs_bounded_memory() {
             .with_change_tracking(ChangeTracking::On);
         let mut host = Host::new(config);
         let filling =
-            growth(|| (0..sessions / 5).for_each(|number| abandon_session(&mut host, number)));
+            growth(|| (0..sessions / 5).for_each(|ordinal| abandon_session(&mut host, ordinal)));
         let flood = growth(|| {
-            (sessions / 5..sessions).for_each(|number| abandon_session(&mut host, number));
+            (sessions / 5..sessions).for_each(|ordinal| abandon_session(&mut host, ordinal));
         });
         let stats = host.cache.stats();
         assert!(stats.sessions <= u64::from(slots));
@@ -346,14 +346,14 @@ fn a_flood_of_throw_away_sessions_costs_bounded_memory() {
 #[test]
 fn a_session_that_keeps_replacing_its_topics_costs_bounded_memory() {
     use kafka_coordination::fetch::ForgottenTopic;
-    for tracking in MODES {
+    for tracking in TRACKING_MODES {
         let mut host = Host::tracking(tracking);
         let id = host.open(10);
         let partitions = [partition(0, 0), partition(1, 0), partition(2, 0)];
         let mut exchange = |epoch: i32| {
-            let number = usize::try_from(epoch).expect("positive");
-            let topics = [topic(number, &partitions)];
-            let before = TopicId::from_u128(number as u128);
+            let ordinal = usize::try_from(epoch).expect("positive");
+            let topics = [topic(ordinal, &partitions)];
+            let before = TopicId::from_u128(ordinal as u128);
             let forgotten = [ForgottenTopic { id: before, name: "", partitions: &[0, 1, 2] }];
             let request = FetchRequest { forgotten: &forgotten, ..request(id, epoch, &topics) };
             let response = host.serve_idle(&request);
@@ -398,7 +398,7 @@ fn dropped_contexts_leak_no_memory() {
     let mut host = Host::tracking(ChangeTracking::On);
     let id = host.open(1000);
     let ten = ten_partitions();
-    let topics: Vec<_> = (0..100).map(|number| topic(number, &ten)).collect();
+    let topics: Vec<_> = (0..100).map(|ordinal| topic(ordinal, &ten)).collect();
     let names = |_: TopicId| None;
     let grown = growth(|| {
         for epoch in 1..50 {
@@ -419,12 +419,12 @@ fn allocated_bytes(work: impl FnOnce()) -> u64 {
 #[test]
 fn the_cost_of_a_request_does_not_depend_on_the_session_size() {
     use kafka_coordination::fetch::ForgottenTopic;
-    for tracking in MODES {
+    for tracking in TRACKING_MODES {
         let mut host = Host::tracking(tracking);
-        let many: Vec<_> = (0..100_000).map(|number| partition(number, 100)).collect();
+        let many: Vec<_> = (0..100_000).map(|ordinal| partition(ordinal, 100)).collect();
         let id = host.serve_idle(&request(0, 0, &[topic(0, &many)])).session_id;
         let transient = [partition(0, 0)];
-        let topics: Vec<_> = (1..100).map(|number| topic(number, &transient)).collect();
+        let topics: Vec<_> = (1..100).map(|ordinal| topic(ordinal, &transient)).collect();
         let forgotten: Vec<_> = topics
             .iter()
             .map(|topic| ForgottenTopic { id: topic.id, name: "", partitions: &[0] })
@@ -446,7 +446,7 @@ fn the_cost_of_a_request_does_not_depend_on_the_session_size() {
 fn closed_sessions_leak_no_topic_names() {
     let mut host = Host::tracking(ChangeTracking::On);
     let one = [partition(0, 0)];
-    let names: Vec<String> = (0..1000).map(|number| format!("{number:01000}")).collect();
+    let names: Vec<String> = (0..1000).map(|ordinal| format!("{ordinal:01000}")).collect();
     let topics: Vec<_> = names
         .iter()
         .map(|name| RequestTopic { id: TopicId::ZERO, name, partitions: &one })
@@ -486,8 +486,8 @@ fn session_memory_is_bounded_by_a_multiple_of_the_request_bytes_and_matches_the_
                 (0..=(1 << 14) / per_topic).map(|it| format!("{it:x}")).collect();
             // Squares, so that the partition indexes are not one consecutive range.
             let partitions: Vec<_> = (0..per_topic).map(|it| partition(it * it, 100)).collect();
-            let topics = names.iter().enumerate().map(|(number, name)| RequestTopic {
-                id: TopicId::from_u128(number as u128 + 1),
+            let topics = names.iter().enumerate().map(|(ordinal, name)| RequestTopic {
+                id: TopicId::from_u128(ordinal as u128 + 1),
                 name,
                 partitions: &partitions,
             });
@@ -535,16 +535,16 @@ fn errors_for_unknown_partitions_are_in_proportion_to_the_requests() {
     let (mut requested, mut reported, mut served) = (0, 0, 0);
     for _ in 0..ROUNDS {
         let mut builder = fetcher.wish();
-        for number in 0..=MISSING {
-            builder.add(TopicId::from_u128(1), "a-topic", &partition(number, 100));
+        for ordinal in 0..=MISSING {
+            builder.add(TopicId::from_u128(1), "a-topic", &partition(ordinal, 100));
         }
         let plan = builder.build();
-        let wanted: Vec<_> = plan
+        let sent: Vec<_> = plan
             .to_send()
             .map(|it| PartitionRequest { partition: it.partition, params: it.params })
             .collect();
-        let topics = [RequestTopic { id: TopicId::from_u128(1), name: "", partitions: &wanted }];
-        let topics = if wanted.is_empty() { &[] } else { &topics[..] };
+        let topics = [RequestTopic { id: TopicId::from_u128(1), name: "", partitions: &sent }];
+        let topics = if sent.is_empty() { &[] } else { &topics[..] };
         let FetchMetadata { session_id, epoch } = plan.metadata();
         // Partition 0 exists, and has records for each fetch.
         let response = host.serve(&request(session_id, epoch, topics), |it| match it.partition {
@@ -554,7 +554,7 @@ fn errors_for_unknown_partitions_are_in_proportion_to_the_requests() {
         let included = host.reads.iter().filter(|read| read.is_included());
         let included: Vec<i32> =
             included.map(|read| i32::try_from(read.slot().as_usize()).expect("few")).collect();
-        requested += wanted.len();
+        requested += sent.len();
         reported += included.len();
         let head = ResponseHead {
             version: 18,

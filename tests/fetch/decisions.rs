@@ -1,7 +1,7 @@
 //! Per-partition decisions: whether a response includes a partition, and whether the next fetch
 //! visits (reads) it.
 
-use crate::host::{Broker, FOO, ReadResult, at, failed, fetch};
+use crate::host::{Broker, FOO, ReadResult, at_hwm, failed, fetch};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::fetch::{PartitionRead, Reported, Retention, Slot, inclusion, retention};
 
@@ -10,40 +10,40 @@ const REPORTED: Reported = Reported { high_watermark: 10, log_start_offset: 0 };
 /// A read result, whether an incremental response includes it, and the high watermark and log start
 /// offset that are cached afterwards. The previously reported offsets are 10 and 0.
 const INCLUSION: [(ReadResult, bool, (i64, i64)); 10] = [
-    (at(10), false, (10, 0)),
-    (at(10).aborted(Some(3)).leader(), false, (10, 0)),
-    (at(10).records(50), true, (10, 0)),
-    (at(11), true, (11, 0)),
-    (at(9), true, (9, 0)),
-    (at(10).log_start(5), true, (10, 5)),
+    (at_hwm(10), false, (10, 0)),
+    (at_hwm(10).aborted(Some(3)).leader(), false, (10, 0)),
+    (at_hwm(10).records(50), true, (10, 0)),
+    (at_hwm(11), true, (11, 0)),
+    (at_hwm(9), true, (9, 0)),
+    (at_hwm(10).log_start(5), true, (10, 5)),
     (failed(ErrorCode::NotLeaderOrFollower), true, (-1, -1)),
-    (at(10).error(ErrorCode::OffsetMovedToTieredStorage), true, (-1, 0)),
-    (at(10).preferred(), true, (10, 0)),
-    (at(10).diverging(), true, (10, 0)),
+    (at_hwm(10).error(ErrorCode::OffsetMovedToTieredStorage), true, (-1, 0)),
+    (at_hwm(10).preferred(), true, (10, 0)),
+    (at_hwm(10).diverging(), true, (10, 0)),
 ];
 
 fn slot() -> Slot {
-    let mut broker = Broker::of_one_shard(1, 1000);
+    let mut broker = Broker::with_one_shard(1, 1000);
     let context = broker.begin(&fetch(0, 0).with_partition(FOO, 0));
     broker.cache.visit(&context).next().expect("one").slot
 }
 
 #[test]
 fn a_response_includes_the_partitions_that_changed() {
-    for (row, expected, (high_watermark, log_start_offset)) in INCLUSION {
-        let (is_included, reported) = inclusion(REPORTED, &row.of(slot()));
-        assert_eq!(is_included, expected, "{row:?}");
-        assert_eq!(reported, Reported { high_watermark, log_start_offset }, "{row:?}");
+    for (result, expected, (high_watermark, log_start_offset)) in INCLUSION {
+        let (is_included, reported) = inclusion(REPORTED, &result.to_read(slot()));
+        assert_eq!(is_included, expected, "{result:?}");
+        assert_eq!(reported, Reported { high_watermark, log_start_offset }, "{result:?}");
     }
 }
 
 #[test]
 fn a_partition_is_visited_again_if_the_same_read_would_be_included_again() {
-    for (row, ..) in INCLUSION {
-        let read = row.of(slot());
+    for (result, ..) in INCLUSION {
+        let read = result.to_read(slot());
         let (_, reported) = inclusion(REPORTED, &read);
         let (is_included_again, _) = inclusion(reported, &read);
-        assert_eq!(retention(reported, &read).is_some(), is_included_again, "{row:?}");
+        assert_eq!(retention(reported, &read).is_some(), is_included_again, "{result:?}");
     }
 }
 

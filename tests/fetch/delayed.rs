@@ -2,7 +2,7 @@
 //! session that the cache keeps to finish a delayed fetch is called detached.
 
 use crate::host::{
-    BAR, BY_NAME, Broker, FOO, MODES, ZAR, at, broker, drain_marks, fetch, mark, not_found,
+    BAR, BY_NAME, Broker, FOO, TRACKING_MODES, ZAR, at_hwm, broker, drain_marks, fetch, mark, not_found,
     one_shard, response_with, superseded, throttled,
 };
 use kafka_coordination::fetch::{Change, FetchCache, FetchContext, PartitionRead};
@@ -18,14 +18,14 @@ fn contexts_caches_and_reads_are_send_and_sync() {
 
 #[test]
 fn a_dropped_context_keeps_the_changes_of_its_request_and_reports_nothing() {
-    for tracking in MODES {
+    for tracking in TRACKING_MODES {
         let mut broker = broker(10, tracking);
         let id = broker.open(&fetch(0, 0).with_partition(FOO, 0));
         drain_marks(&mut broker, id);
         let before = broker.session(id);
         mark(&mut broker, FOO, 0, Change::HighWatermark);
         let context = broker.begin(&fetch(id, 3).with_partition(BAR, 0));
-        let _reads = broker.read(&context, |_| at(20).records(5));
+        let _reads = broker.read(&context, |_| at_hwm(20).records(5));
         drop(context);
         let after = broker.session(id);
         assert_eq!(after.epoch, before.epoch + 1);
@@ -33,27 +33,27 @@ fn a_dropped_context_keeps_the_changes_of_its_request_and_reports_nothing() {
         assert_eq!(broker.reported(id, "foo-0"), (10, 0));
         assert_eq!(broker.reported(id, "bar-0"), (-1, -1));
         // Nothing is lost: the next response includes both partitions.
-        let response = broker.serve(&fetch(id, 4), |_| at(20));
+        let response = broker.serve(&fetch(id, 4), |_| at_hwm(20));
         assert_eq!(response, response_with(id, &["foo-0", "bar-0"]), "{tracking:?}");
     }
 }
 
 #[test]
 fn a_dropped_full_context_creates_no_session() {
-    let mut broker = Broker::of_one_shard(10, 1000);
+    let mut broker = Broker::with_one_shard(10, 1000);
     let before = broker.cache.export();
     drop(broker.begin(&fetch(0, 0).with_partition(FOO, 0)));
     assert_eq!(broker.cache.export(), before);
-    assert_eq!(broker.cache.stats(), Broker::of_one_shard(10, 1000).cache.stats());
+    assert_eq!(broker.cache.stats(), Broker::with_one_shard(10, 1000).cache.stats());
 }
 
 #[test]
 fn a_long_delay_does_not_change_the_response() {
-    let mut broker = Broker::of_one_shard(10, 1000);
+    let mut broker = Broker::with_one_shard(10, 1000);
     let id = broker.open(&fetch(0, 0).with_partition(FOO, 0));
     let context = broker.begin(&fetch(id, 1));
-    broker.at(1_000_000);
-    assert_eq!(broker.respond(context, |_| at(20)), response_with(id, &["foo-0"]));
+    broker.at_time(1_000_000);
+    assert_eq!(broker.respond(context, |_| at_hwm(20)), response_with(id, &["foo-0"]));
     assert_eq!(broker.session(id).last_used, Monotonic::from_millis(0), "the time of the request");
 }
 
@@ -65,32 +65,32 @@ fn removals() -> Vec<(&'static str, Removal)> {
     vec![
         ("evicted", |broker, _| {
             while broker.cache.stats().evictions() == 0 {
-                let _ = broker.serve(&fetch(0, 0).follower().with_partition(ZAR, 0), |_| at(10));
+                let _ = broker.serve(&fetch(0, 0).follower().with_partition(ZAR, 0), |_| at_hwm(10));
             }
         }),
-        ("closed", |broker, id| drop(broker.serve(&fetch(id, -1), |_| at(10)))),
+        ("closed", |broker, id| drop(broker.serve(&fetch(id, -1), |_| at_hwm(10)))),
         ("replaced", |broker, id| {
-            drop(broker.serve(&fetch(id, 0).with_partition(ZAR, 0), |_| at(10)));
+            drop(broker.serve(&fetch(id, 0).with_partition(ZAR, 0), |_| at_hwm(10)));
         }),
         ("closed without topic ids", |broker, id| {
-            drop(broker.serve(&fetch(id, -1).version(BY_NAME), |_| at(10)));
+            drop(broker.serve(&fetch(id, -1).version(BY_NAME), |_| at_hwm(10)));
         }),
     ]
 }
 
 #[test]
 fn a_fetch_whose_session_was_removed_gets_its_normal_response() {
-    for tracking in MODES {
+    for tracking in TRACKING_MODES {
         for (how, remove) in removals() {
             let mut broker = broker(3, tracking);
             let id = broker.open(&fetch(0, 0).with_first_partitions(FOO, 3));
             let context = broker.begin(&fetch(id, 1).with_partition(BAR, 0));
-            let row = |label: &str| if label == "foo-1" { at(20) } else { at(10) };
-            let reads = broker.read(&context, row);
+            let result = |label: &str| if label == "foo-1" { at_hwm(20) } else { at_hwm(10) };
+            let reads = broker.read(&context, result);
             let plain: Vec<_> = reads.iter().map(|(_, read)| *read).collect();
             let size = broker.cache.response_size(&context, &plain);
             remove(&mut broker, id);
-            assert!(!broker.live().contains(&id), "{how}");
+            assert!(!broker.session_ids().contains(&id), "{how}");
             let (listed, sized) =
                 (broker.visited(&context), broker.cache.response_size(&context, &plain));
             assert_eq!(listed, ["foo-0", "foo-1", "foo-2", "bar-0"], "{how}");
@@ -102,7 +102,7 @@ fn a_fetch_whose_session_was_removed_gets_its_normal_response() {
             let response = broker.finish(context, reads);
             assert_eq!(response, response_with(id, &["foo-1", "bar-0"]), "{how}");
             assert_eq!((broker.cache.export(), broker.cache.stats()), before, "{how}");
-            assert_eq!(broker.serve(&fetch(id, 2), |_| at(10)), not_found(), "{how}");
+            assert_eq!(broker.serve(&fetch(id, 2), |_| at_hwm(10)), not_found(), "{how}");
         }
     }
 }
@@ -110,7 +110,7 @@ fn a_fetch_whose_session_was_removed_gets_its_normal_response() {
 #[test]
 fn a_fetch_whose_session_is_gone_may_be_throttled() {
     for (how, remove) in removals() {
-        let mut broker = Broker::of_one_shard(3, 1000);
+        let mut broker = Broker::with_one_shard(3, 1000);
         let id = broker.open(&fetch(0, 0).with_partition(FOO, 0));
         let context = broker.begin(&fetch(id, 1));
         remove(&mut broker, id);
@@ -121,26 +121,26 @@ fn a_fetch_whose_session_is_gone_may_be_throttled() {
 #[test]
 fn a_superseded_fetch_is_stale_even_if_its_session_is_gone() {
     for (how, remove) in removals() {
-        let mut broker = Broker::of_one_shard(3, 1000);
+        let mut broker = Broker::with_one_shard(3, 1000);
         let id = broker.open(&fetch(0, 0).with_partition(FOO, 0));
         let first = broker.begin(&fetch(id, 1));
-        let reads = broker.read(&first, |_| at(20));
+        let reads = broker.read(&first, |_| at_hwm(20));
         let second = broker.begin(&fetch(id, 2));
         remove(&mut broker, id);
         assert!(broker.visited(&first).is_empty(), "{how}");
         assert_eq!(broker.finish(first, reads), superseded(id), "{how}");
-        assert_eq!(broker.respond(second, |_| at(20)), response_with(id, &["foo-0"]), "{how}");
+        assert_eq!(broker.respond(second, |_| at_hwm(20)), response_with(id, &["foo-0"]), "{how}");
     }
 }
 
 #[test]
 fn a_fetch_whose_session_was_emptied_reports_nothing() {
-    for tracking in MODES {
+    for tracking in TRACKING_MODES {
         let mut broker = broker(10, tracking);
         let id = broker.open(&fetch(0, 0).with_first_partitions(FOO, 2));
         let context = broker.begin(&fetch(id, 1));
-        let reads = broker.read(&context, |_| at(20));
-        let emptied = broker.serve(&fetch(id, 2).forgets(FOO, 0).forgets(FOO, 1), |_| at(10));
+        let reads = broker.read(&context, |_| at_hwm(20));
+        let emptied = broker.serve(&fetch(id, 2).with_forgotten(FOO, 0).with_forgotten(FOO, 1), |_| at_hwm(10));
         assert_eq!(emptied, response_with(0, &[]));
         assert!(broker.visited(&context).is_empty());
         assert_eq!(broker.finish(context, reads), response_with(id, &[]));
@@ -149,13 +149,13 @@ fn a_fetch_whose_session_was_emptied_reports_nothing() {
 
 #[test]
 fn a_partition_forgotten_by_a_later_request_is_not_reported_by_an_earlier_one() {
-    let mut broker = Broker::of_one_shard(10, 1000);
+    let mut broker = Broker::with_one_shard(10, 1000);
     let id = broker.open(&fetch(0, 0).with_first_partitions(FOO, 2));
     let first = broker.begin(&fetch(id, 1));
-    let reads = broker.read(&first, |_| at(20));
-    let second = broker.begin(&fetch(id, 2).forgets(FOO, 0).with_partition(BAR, 0));
+    let reads = broker.read(&first, |_| at_hwm(20));
+    let second = broker.begin(&fetch(id, 2).with_forgotten(FOO, 0).with_partition(BAR, 0));
     assert_eq!(broker.finish(first, reads), superseded(id));
-    assert_eq!(broker.respond(second, |_| at(10)), response_with(id, &["bar-0"]));
+    assert_eq!(broker.respond(second, |_| at_hwm(10)), response_with(id, &["bar-0"]));
 }
 
 #[test]
@@ -166,8 +166,8 @@ fn beyond_the_limit_the_oldest_detached_sessions_are_dropped() {
     for _ in 0..5 {
         let id = broker.open(&fetch(0, 0).with_partition(FOO, 0));
         let context = broker.begin(&fetch(id, 1));
-        let reads = broker.read(&context, |_| at(20));
-        let _ = broker.serve(&fetch(id, -1), |_| at(10));
+        let reads = broker.read(&context, |_| at_hwm(20));
+        let _ = broker.serve(&fetch(id, -1), |_| at_hwm(10));
         waiting.push((id, context, reads));
     }
     for (index, (id, context, reads)) in waiting.into_iter().enumerate() {
@@ -180,7 +180,7 @@ fn beyond_the_limit_the_oldest_detached_sessions_are_dropped() {
 fn detach(broker: &mut Broker, partitions: i32) -> FetchContext {
     let id = broker.open(&fetch(0, 0).with_first_partitions(FOO, partitions));
     let context = broker.begin(&fetch(id, 1));
-    let _ = broker.serve(&fetch(id, -1), |_| at(10));
+    let _ = broker.serve(&fetch(id, -1), |_| at_hwm(10));
     context
 }
 
@@ -211,25 +211,25 @@ fn finishing_a_fetch_releases_its_detached_session() {
     for _ in 0..50 {
         let id = broker.open(&fetch(0, 0).with_partition(FOO, 0));
         let context = broker.begin(&fetch(id, 1));
-        let _ = broker.serve(&fetch(id, -1), |_| at(10));
-        assert_eq!(broker.respond(context, |_| at(20)), response_with(id, &["foo-0"]));
+        let _ = broker.serve(&fetch(id, -1), |_| at_hwm(10));
+        assert_eq!(broker.respond(context, |_| at_hwm(20)), response_with(id, &["foo-0"]));
     }
 }
 
 #[test]
 fn a_reused_session_id_is_not_confused_with_the_old_session() {
-    for tracking in MODES {
+    for tracking in TRACKING_MODES {
         let mut broker = broker(10, tracking);
         broker.random.scripted = [41, 41].into();
         let id = broker.open(&fetch(0, 0).with_partition(FOO, 0));
         let old = broker.begin(&fetch(id, 1));
-        let old_reads = broker.read(&old, |_| at(50).records(3));
-        let _ = broker.serve(&fetch(id, -1), |_| at(10));
-        let again = broker.open(&fetch(0, 0).with_partition(BAR, 7).with_partition(BAR, 8));
-        assert_eq!((again, id), (42, 42));
+        let old_reads = broker.read(&old, |_| at_hwm(50).records(3));
+        let _ = broker.serve(&fetch(id, -1), |_| at_hwm(10));
+        let reused_id = broker.open(&fetch(0, 0).with_partition(BAR, 7).with_partition(BAR, 8));
+        assert_eq!((reused_id, id), (42, 42));
         // Both delayed fetches have the same session id and epoch, and the same cache slot.
         let new = broker.begin(&fetch(id, 1));
-        let new_reads = broker.read(&new, |_| at(20));
+        let new_reads = broker.read(&new, |_| at_hwm(20));
         assert_eq!(broker.visited(&old), ["foo-0"]);
         assert_eq!(broker.visited(&new), ["bar-7", "bar-8"]);
         let before = broker.session(id);
@@ -240,30 +240,30 @@ fn a_reused_session_id_is_not_confused_with_the_old_session() {
 }
 
 #[test]
-fn a_session_key_that_is_reused_many_times_keeps_its_contexts_apart() {
-    let mut broker = Broker::of_one_shard(1, 1000);
+fn delayed_fetches_of_sessions_that_reuse_one_cache_slot_get_their_own_responses() {
+    let mut broker = Broker::with_one_shard(1, 1000);
     let mut waiting = Vec::new();
     for partition in 0..20 {
         let id = broker.open(&fetch(0, 0).with_partition(FOO, partition));
         waiting.push((id, broker.begin(&fetch(id, 1))));
-        let _ = broker.serve(&fetch(id, -1), |_| at(10));
+        let _ = broker.serve(&fetch(id, -1), |_| at_hwm(10));
     }
     for (partition, (id, context)) in waiting.into_iter().enumerate() {
         let label = format!("foo-{partition}");
-        assert_eq!(broker.respond(context, |_| at(20)), response_with(id, &[&*label]));
+        assert_eq!(broker.respond(context, |_| at_hwm(20)), response_with(id, &[&*label]));
     }
 }
 
 #[test]
 fn reads_with_slots_outside_the_request_are_ignored() {
-    for tracking in MODES {
+    for tracking in TRACKING_MODES {
         let mut broker = broker(10, tracking);
         let big = broker.begin(&fetch(0, -1).with_first_partitions(ZAR, 40));
-        let strays: Vec<_> =
-            broker.cache.visit(&big).map(|it| at(99).records(1).of(it.slot)).collect();
+        let foreign_reads: Vec<_> =
+            broker.cache.visit(&big).map(|it| at_hwm(99).records(1).to_read(it.slot)).collect();
         let id = broker.open(&fetch(0, 0).with_first_partitions(FOO, 3));
         let epoch = drain_marks(&mut broker, id);
-        let _ = broker.serve(&fetch(id, epoch).forgets(FOO, 1), |_| at(10));
+        let _ = broker.serve(&fetch(id, epoch).with_forgotten(FOO, 1), |_| at_hwm(10));
         for request in [
             fetch(id, epoch + 1),
             fetch(0, -1).with_partition(BAR, 0),
@@ -272,12 +272,12 @@ fn reads_with_slots_outside_the_request_are_ignored() {
         ] {
             let context = broker.begin(&request);
             let expected = context.partition_count();
-            let mut reads = strays.clone();
+            let mut reads = foreign_reads.clone();
             let _ = broker.cache.response_size(&context, &reads);
             let now = Monotonic::from_millis(0);
             let _ = broker.cache.finish(context, &mut reads, &mut broker.random, now);
-            let carried = reads.iter().filter(|read| read.is_included()).count();
-            assert_eq!(carried, expected, "only the reads whose slots belong to the request");
+            let included_count = reads.iter().filter(|read| read.is_included()).count();
+            assert_eq!(included_count, expected, "only the reads whose slots belong to the request");
         }
         let state = broker.cache.export();
         assert!(state.sessions.iter().all(|it| it.partitions.len() <= 2));
@@ -286,10 +286,10 @@ fn reads_with_slots_outside_the_request_are_ignored() {
 
 #[test]
 fn a_full_fetch_caches_only_the_partitions_that_were_read_without_duplicates() {
-    let mut broker = Broker::of_one_shard(10, 1000);
+    let mut broker = Broker::with_one_shard(10, 1000);
     let context = broker.begin(&fetch(0, 0).with_first_partitions(FOO, 4).with_partition(BAR, 0));
-    let mut reads = broker.read(&context, |_| at(10));
-    let repeated = (reads[1].0.clone(), at(77).of(reads[1].1.slot()));
+    let mut reads = broker.read(&context, |_| at_hwm(10));
+    let repeated = (reads[1].0.clone(), at_hwm(77).to_read(reads[1].1.slot()));
     reads.truncate(3);
     reads.swap(0, 2);
     reads.push(repeated);
@@ -303,21 +303,21 @@ fn a_full_fetch_caches_only_the_partitions_that_were_read_without_duplicates() {
 
 #[test]
 fn a_context_is_stale_after_an_export_and_import() {
-    for tracking in MODES {
+    for tracking in TRACKING_MODES {
         let config = one_shard(10, 1000).with_change_tracking(tracking);
         let mut broker = Broker::new(config.clone());
         let id = broker.open(&fetch(0, 0).with_first_partitions(FOO, 3));
         // Forgetting partition 0 makes the partitions' slots differ after the import.
-        let _ = broker.serve(&fetch(id, 1).forgets(FOO, 0), |_| at(10));
+        let _ = broker.serve(&fetch(id, 1).with_forgotten(FOO, 0), |_| at_hwm(10));
         broker.cache.mark_all();
         let context = broker.begin(&fetch(id, 2));
-        let reads = broker.read(&context, |_| at(20).records(1));
+        let reads = broker.read(&context, |_| at_hwm(20).records(1));
         let state = broker.cache.export();
         broker.cache = FetchCache::import(config, &state).expect("it is valid");
         assert!(broker.visited(&context).is_empty());
         assert_eq!(broker.finish(context, reads), superseded(id));
         assert_eq!(broker.cache.export(), state);
-        let response = broker.serve(&fetch(id, 3), |_| at(20));
+        let response = broker.serve(&fetch(id, 3), |_| at_hwm(20));
         assert_eq!(response, response_with(id, &["foo-1", "foo-2"]));
     }
 }

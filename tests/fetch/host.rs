@@ -35,7 +35,7 @@ pub(crate) struct Request {
     fetcher: FetcherKind,
     profile: Profile,
     principal: u64,
-    wanted: Vec<(Topic, PartitionRequest)>,
+    requested: Vec<(Topic, PartitionRequest)>,
     forgotten: Vec<(Topic, i32)>,
 }
 
@@ -47,7 +47,7 @@ pub(crate) fn fetch(session_id: i32, epoch: i32) -> Request {
         fetcher: FetcherKind::Consumer,
         profile: Profile::default(),
         principal: 0,
-        wanted: Vec::new(),
+        requested: Vec::new(),
         forgotten: Vec::new(),
     }
 }
@@ -92,11 +92,11 @@ impl Request {
         partition: i32,
         params: FetchParams,
     ) -> Self {
-        self.wanted.push((topic, PartitionRequest { partition, params }));
+        self.requested.push((topic, PartitionRequest { partition, params }));
         self
     }
 
-    pub(crate) fn forgets(mut self, topic: Topic, partition: i32) -> Self {
+    pub(crate) fn with_forgotten(mut self, topic: Topic, partition: i32) -> Self {
         self.forgotten.push((topic, partition));
         self
     }
@@ -108,15 +108,15 @@ impl Request {
         now: i64,
     ) -> FetchContext {
         let by_id = self.version > BY_NAME;
-        let seen = |topic: Topic| {
+        let wire_topic = |topic: Topic| {
             if by_id { (TopicId::from_u128(topic.id), "") } else { (TopicId::ZERO, topic.name) }
         };
-        let wanted = self.wanted.iter().map(|&(topic, wanted)| {
-            let (id, name) = seen(topic);
-            (id, name, wanted)
+        let requested = self.requested.iter().map(|&(topic, requested)| {
+            let (id, name) = wire_topic(topic);
+            (id, name, requested)
         });
         let forgotten = self.forgotten.iter().map(|&(topic, partition)| {
-            let (id, name) = seen(topic);
+            let (id, name) = wire_topic(topic);
             (id, name, partition)
         });
         let request = FetchRequest {
@@ -125,7 +125,7 @@ impl Request {
             principal: self.principal,
             ..FetchRequest::new(self.version, self.metadata)
         };
-        request.with_lists(wanted, forgotten, |request| {
+        request.with_lists(requested, forgotten, |request| {
             cache.begin(request, names, Monotonic::from_millis(now))
         })
     }
@@ -147,7 +147,7 @@ pub(crate) struct ReadResult {
 }
 
 /// Returns a read result with this high watermark, log start offset 0 and no records.
-pub(crate) const fn at(high_watermark: i64) -> ReadResult {
+pub(crate) const fn at_hwm(high_watermark: i64) -> ReadResult {
     ReadResult {
         high_watermark,
         log_start_offset: 0,
@@ -163,7 +163,7 @@ pub(crate) const fn at(high_watermark: i64) -> ReadResult {
 
 /// Returns the read result of a partition that could not be read.
 pub(crate) const fn failed(error: ErrorCode) -> ReadResult {
-    at(-1).log_start(-1).error(error)
+    at_hwm(-1).log_start(-1).error(error)
 }
 
 impl ReadResult {
@@ -207,7 +207,7 @@ impl ReadResult {
         self
     }
 
-    pub(crate) fn of(self, slot: Slot) -> PartitionRead {
+    pub(crate) fn to_read(self, slot: Slot) -> PartitionRead {
         let mut read = PartitionRead::new(slot, self.high_watermark, self.log_start_offset)
             .with_error(self.error)
             .with_records(self.records);
@@ -250,12 +250,12 @@ pub(crate) fn response_with(session_id: i32, partitions: &[&str]) -> Response {
 }
 
 /// A response with a top-level error and nothing else.
-pub(crate) fn refused(error: ErrorCode) -> Response {
-    stale(error, 0)
+pub(crate) fn error_response(error: ErrorCode) -> Response {
+    session_error(error, 0)
 }
 
 /// A response with a top-level error, to a request that its session had already accepted.
-pub(crate) fn stale(error: ErrorCode, session_id: i32) -> Response {
+pub(crate) fn session_error(error: ErrorCode, session_id: i32) -> Response {
     Response { error, ..response_with(session_id, &[]) }
 }
 
@@ -304,7 +304,7 @@ impl Broker {
     }
 
     /// Creates a broker with one cache shard, whose sessions get the ids 1, 2, 3, …
-    pub(crate) fn of_one_shard(slots: u32, eviction_ms: i64) -> Self {
+    pub(crate) fn with_one_shard(slots: u32, eviction_ms: i64) -> Self {
         Self::new(one_shard(slots, eviction_ms))
     }
 
@@ -312,7 +312,7 @@ impl Broker {
         self.names.insert(topic.id, topic.name);
     }
 
-    pub(crate) fn at(&mut self, now: i64) -> &mut Self {
+    pub(crate) fn at_time(&mut self, now: i64) -> &mut Self {
         self.now = now;
         self
     }
@@ -339,11 +339,11 @@ impl Broker {
             self.cache.visit(context).partition(|partition| partition.topic.is_some());
         let known = known.into_iter().map(|it| {
             let label = label(it.topic, it.partition);
-            let read = read(&label).of(it.slot);
+            let read = read(&label).to_read(it.slot);
             (label, read)
         });
         let unknown = unknown.into_iter().map(|it| {
-            let read = failed(ErrorCode::UnknownTopicId).of(it.slot);
+            let read = failed(ErrorCode::UnknownTopicId).to_read(it.slot);
             (label(None, it.partition), read)
         });
         known.chain(unknown).collect()
@@ -374,9 +374,9 @@ impl Broker {
     pub(crate) fn respond(
         &mut self,
         context: FetchContext,
-        row: impl Fn(&str) -> ReadResult,
+        result: impl Fn(&str) -> ReadResult,
     ) -> Response {
-        let reads = self.read(&context, row);
+        let reads = self.read(&context, result);
         self.finish(context, reads)
     }
 
@@ -392,20 +392,20 @@ impl Broker {
     pub(crate) fn serve(
         &mut self,
         request: &Request,
-        row: impl Fn(&str) -> ReadResult,
+        result: impl Fn(&str) -> ReadResult,
     ) -> Response {
         let context = self.begin(request);
-        self.respond(context, row)
+        self.respond(context, result)
     }
 
     /// Opens a session with the request's partitions, all at high watermark 10. Returns its id.
     pub(crate) fn open(&mut self, request: &Request) -> i32 {
-        let response = self.serve(request, |_| at(10));
+        let response = self.serve(request, |_| at_hwm(10));
         assert_ne!(response.session_id, 0, "the cache has a free slot");
         response.session_id
     }
 
-    pub(crate) fn live(&self) -> Vec<i32> {
+    pub(crate) fn session_ids(&self) -> Vec<i32> {
         let state = self.cache.export();
         state.sessions.iter().map(|session| session.id).collect()
     }
@@ -449,7 +449,7 @@ fn label(topic: Option<&TopicName>, partition: i32) -> String {
 }
 
 /// Change tracking off and on.
-pub(crate) const MODES: [ChangeTracking; 2] = [ChangeTracking::Off, ChangeTracking::On];
+pub(crate) const TRACKING_MODES: [ChangeTracking; 2] = [ChangeTracking::Off, ChangeTracking::On];
 
 /// A broker with one shard and the given change tracking.
 pub(crate) fn broker(slots: u32, tracking: ChangeTracking) -> Broker {
@@ -466,11 +466,11 @@ pub(crate) fn mark(broker: &mut Broker, topic: Topic, partition: i32, change: Ch
 
 /// The response to a fetch that was superseded by a later fetch of its session.
 pub(crate) fn superseded(id: i32) -> Response {
-    stale(ErrorCode::InvalidFetchSessionEpoch, id)
+    session_error(ErrorCode::InvalidFetchSessionEpoch, id)
 }
 
 pub(crate) fn not_found() -> Response {
-    refused(ErrorCode::FetchSessionIdNotFound)
+    error_response(ErrorCode::FetchSessionIdNotFound)
 }
 
 /// Fetches until nothing is left to visit. Returns the next epoch.
@@ -480,7 +480,7 @@ pub(crate) fn drain_marks(broker: &mut Broker, id: i32) -> i32 {
         let request = fetch(id, session.epoch);
         let is_follower = session.fetcher == FetcherKind::Follower;
         let request = if is_follower { request.follower() } else { request };
-        let _ = broker.serve(&request, |_| at(10));
+        let _ = broker.serve(&request, |_| at_hwm(10));
     }
     broker.session(id).epoch
 }

@@ -3,8 +3,8 @@
 //! principal.
 
 use crate::host::{
-    BAR, Broker, FOO, MODES, ReadResult, ZAR, at, failed, fetch, not_found, one_shard,
-    response_with, stale, throttled,
+    BAR, Broker, FOO, TRACKING_MODES, ReadResult, ZAR, at_hwm, failed, fetch, not_found, one_shard,
+    response_with, session_error, throttled,
 };
 use kafka_coordination::fetch::{CacheConfig, ConfigError, ContextKind, FetchCache};
 use kafka_coordination::{ErrorCode, TopicId};
@@ -16,10 +16,10 @@ fn at_most_three_partitions() -> Broker {
 #[test]
 fn an_oversized_session_is_not_created_but_its_fetch_succeeds() {
     let mut broker = at_most_three_partitions();
-    let response = broker.serve(&fetch(0, 0).with_first_partitions(FOO, 4), |_| at(10));
+    let response = broker.serve(&fetch(0, 0).with_first_partitions(FOO, 4), |_| at_hwm(10));
     assert_eq!(response, response_with(0, &["foo-0", "foo-1", "foo-2", "foo-3"]));
     assert_eq!(broker.cache.stats().refused, 1);
-    let response = broker.serve(&fetch(0, 0).with_first_partitions(FOO, 3), |_| at(10));
+    let response = broker.serve(&fetch(0, 0).with_first_partitions(FOO, 3), |_| at_hwm(10));
     assert_eq!(response, response_with(1, &["foo-0", "foo-1", "foo-2"]));
 }
 
@@ -29,8 +29,8 @@ fn a_session_that_grows_too_big_is_removed_after_its_response() {
     let id = broker.open(&fetch(0, 0).with_first_partitions(FOO, 3));
     let context = broker.begin(&fetch(id, 1).with_partition(BAR, 0));
     assert_eq!(broker.visited(&context), ["foo-0", "foo-1", "foo-2", "bar-0"]);
-    assert_eq!(broker.respond(context, |_| at(10)), response_with(id, &["bar-0"]));
-    assert_eq!(broker.serve(&fetch(id, 2), |_| at(10)), not_found());
+    assert_eq!(broker.respond(context, |_| at_hwm(10)), response_with(id, &["bar-0"]));
+    assert_eq!(broker.serve(&fetch(id, 2), |_| at_hwm(10)), not_found());
     let stats = broker.cache.stats();
     assert_eq!((stats.over_limit, stats.partitions, stats.evictions()), (1, 0, 0));
 }
@@ -38,7 +38,7 @@ fn a_session_that_grows_too_big_is_removed_after_its_response() {
 #[test]
 fn an_oversized_session_gets_its_response_whatever_the_limit_on_detached_sessions() {
     let config = one_shard(10, 1000).with_session_partitions_max(3).unwrap();
-    for tracking in MODES {
+    for tracking in TRACKING_MODES {
         let config = config.clone().with_change_tracking(tracking).with_detached_max(0, 0);
         let mut broker = Broker::new(config);
         let id = broker.open(&fetch(0, 0).with_first_partitions(FOO, 3));
@@ -46,15 +46,15 @@ fn an_oversized_session_gets_its_response_whatever_the_limit_on_detached_session
         let context = broker.begin(&fetch(id, 2).with_partition(BAR, 0));
         assert_eq!(context.kind(), ContextKind::Incremental);
         assert_eq!((context.session_id(), context.partition_count()), (id, 4));
-        let reads = broker.read(&context, |label| if label == "foo-1" { at(20) } else { at(10) });
+        let reads = broker.read(&context, |label| if label == "foo-1" { at_hwm(20) } else { at_hwm(10) });
         let plain: Vec<_> = reads.iter().map(|(_, read)| *read).collect();
         // The response has two of the four partitions, in two topics.
         assert_eq!(broker.cache.response_size(&context, &plain), 4 + 12 + 2 * (18 + 37));
         let foo = TopicId::from_u128(FOO.id);
         assert_eq!(broker.cache.slots(&context).find(foo, "", 1), Some(plain[1].slot()));
         assert_eq!(broker.finish(context, reads), response_with(id, &["foo-1", "bar-0"]));
-        let stale = stale(ErrorCode::InvalidFetchSessionEpoch, id);
-        assert_eq!(broker.respond(earlier, |_| at(10)), stale);
+        let session_error = session_error(ErrorCode::InvalidFetchSessionEpoch, id);
+        assert_eq!(broker.respond(earlier, |_| at_hwm(10)), session_error);
     }
 }
 
@@ -64,21 +64,21 @@ fn the_last_fetch_of_an_oversized_session_may_be_throttled() {
     let id = broker.open(&fetch(0, 0).with_first_partitions(FOO, 3));
     let context = broker.begin(&fetch(id, 1).with_partition(BAR, 0));
     assert_eq!(broker.throttle(context, 7), throttled(id, 7));
-    assert_eq!(broker.serve(&fetch(id, 2), |_| at(10)), not_found());
+    assert_eq!(broker.serve(&fetch(id, 2), |_| at_hwm(10)), not_found());
 }
 
 #[test]
-fn a_session_at_its_limit_may_exchange_and_alter_partitions() {
+fn a_session_at_its_partition_limit_may_replace_and_update_partitions() {
     let mut broker = at_most_three_partitions();
     let id = broker.open(&fetch(0, 0).with_first_partitions(FOO, 3));
-    let exchange = fetch(id, 1).with_partition(BAR, 0).forgets(FOO, 0);
-    assert_eq!(broker.serve(&exchange, |_| at(10)), response_with(id, &["bar-0"]));
+    let exchange = fetch(id, 1).with_partition(BAR, 0).with_forgotten(FOO, 0);
+    assert_eq!(broker.serve(&exchange, |_| at_hwm(10)), response_with(id, &["bar-0"]));
     let alter = fetch(id, 2)
         .with_partition(FOO, 1)
         .with_partition(FOO, 2)
         .with_partition(BAR, 0)
         .with_partition(BAR, 0);
-    assert_eq!(broker.serve(&alter, |_| at(10)), response_with(id, &[]));
+    assert_eq!(broker.serve(&alter, |_| at_hwm(10)), response_with(id, &[]));
     assert_eq!(broker.session(id).partitions.len(), 3);
 }
 
@@ -87,16 +87,16 @@ fn partitions_are_limited_over_all_sessions_and_shards() {
     let config = CacheConfig::default().with_cached_partitions_max(5);
     let mut broker = Broker::new(config);
     let first = broker.open(&fetch(0, 0).with_first_partitions(FOO, 3));
-    let second = broker.serve(&fetch(0, 0).with_first_partitions(BAR, 3), |_| at(10));
+    let second = broker.serve(&fetch(0, 0).with_first_partitions(BAR, 3), |_| at_hwm(10));
     assert_eq!(second, response_with(0, &["bar-0", "bar-1", "bar-2"]));
     let second = broker.open(&fetch(0, 0).with_first_partitions(BAR, 2));
-    let growth = broker.serve(&fetch(first, 1).with_partition(ZAR, 0), |_| at(10));
+    let growth = broker.serve(&fetch(first, 1).with_partition(ZAR, 0), |_| at_hwm(10));
     assert_eq!(growth, response_with(first, &["zar-0"]));
-    assert_eq!(broker.serve(&fetch(first, 2), |_| at(10)), not_found());
-    assert_eq!(broker.live(), [second]);
-    let growth = broker.serve(&fetch(second, 1).with_first_partitions(ZAR, 3), |_| at(10));
+    assert_eq!(broker.serve(&fetch(first, 2), |_| at_hwm(10)), not_found());
+    assert_eq!(broker.session_ids(), [second]);
+    let growth = broker.serve(&fetch(second, 1).with_first_partitions(ZAR, 3), |_| at_hwm(10));
     assert_eq!(growth.partitions.len(), 3, "the removal freed capacity");
-    assert_eq!(broker.live(), [second]);
+    assert_eq!(broker.session_ids(), [second]);
     assert_eq!(broker.cache.stats().partitions, 5);
 }
 
@@ -105,67 +105,67 @@ fn an_idle_session_is_not_removed_because_others_filled_the_cache() {
     let mut broker = Broker::new(one_shard(10, 1000).with_cached_partitions_max(4));
     let first = broker.open(&fetch(0, 0).with_first_partitions(FOO, 2));
     broker.open(&fetch(0, 0).with_first_partitions(BAR, 2));
-    assert_eq!(broker.serve(&fetch(first, 1), |_| at(10)), response_with(first, &[]));
+    assert_eq!(broker.serve(&fetch(first, 1), |_| at_hwm(10)), response_with(first, &[]));
     let same = fetch(first, 2).with_partition(FOO, 1);
-    assert_eq!(broker.serve(&same, |_| at(10)), response_with(first, &[]));
+    assert_eq!(broker.serve(&same, |_| at_hwm(10)), response_with(first, &[]));
 }
 
 #[test]
 fn the_sessions_of_a_principal_are_limited() {
     let config = CacheConfig::default().with_principal_sessions_max(2);
     let mut broker = Broker::new(config);
-    let of = |principal| fetch(0, 0).principal(principal).with_partition(FOO, 0);
-    let first = broker.open(&of(7));
-    broker.open(&of(7));
-    let third = broker.serve(&of(7), |_| at(10));
+    let request_of = |principal| fetch(0, 0).principal(principal).with_partition(FOO, 0);
+    let first = broker.open(&request_of(7));
+    broker.open(&request_of(7));
+    let third = broker.serve(&request_of(7), |_| at_hwm(10));
     assert_eq!(third, response_with(0, &["foo-0"]));
-    broker.open(&of(8));
+    broker.open(&request_of(8));
     // A principal at its limit may replace one of its sessions.
-    let exchanged = broker.serve(&fetch(first, 0).principal(7).with_partition(FOO, 0), |_| at(10));
+    let exchanged = broker.serve(&fetch(first, 0).principal(7).with_partition(FOO, 0), |_| at_hwm(10));
     assert_ne!(exchanged.session_id, 0);
     assert_eq!(broker.cache.stats().sessions, 3);
     // A session counts against the principal that created it, whichever principal uses or closes
     // it.
     let close = fetch(exchanged.session_id, -1).principal(8);
-    let _ = broker.serve(&close, |_| at(10));
-    broker.open(&of(7));
-    broker.open(&of(8));
-    assert_eq!(broker.serve(&of(8), |_| at(10)).session_id, 0);
+    let _ = broker.serve(&close, |_| at_hwm(10));
+    broker.open(&request_of(7));
+    broker.open(&request_of(8));
+    assert_eq!(broker.serve(&request_of(8), |_| at_hwm(10)).session_id, 0);
 }
 
 #[test]
 fn a_principal_whose_session_was_evicted_may_have_another() {
     let mut broker = Broker::new(one_shard(1, 1000).with_principal_sessions_max(1));
-    let of = |principal| fetch(0, 0).principal(principal).with_partition(FOO, 0);
-    broker.open(&of(7));
-    let evicting = broker.at(1001).serve(&of(8), |_| at(10));
+    let request_of = |principal| fetch(0, 0).principal(principal).with_partition(FOO, 0);
+    broker.open(&request_of(7));
+    let evicting = broker.at_time(1001).serve(&request_of(8), |_| at_hwm(10));
     assert!(evicting.evicted.is_some());
-    let back = broker.at(2002).serve(&of(7), |_| at(10));
+    let back = broker.at_time(2002).serve(&request_of(7), |_| at_hwm(10));
     assert!(back.evicted.is_some());
-    assert_eq!(broker.at(3003).serve(&of(7), |_| at(10)).session_id, 0);
+    assert_eq!(broker.at_time(3003).serve(&request_of(7), |_| at_hwm(10)).session_id, 0);
 }
 
 #[test]
 fn memory_is_limited_over_all_sessions() {
-    let taken = |partitions| {
-        let mut broker = Broker::of_one_shard(10, 1000);
+    let bytes_with = |partitions| {
+        let mut broker = Broker::with_one_shard(10, 1000);
         broker.open(&fetch(0, 0).with_first_partitions(FOO, partitions));
         broker.cache.stats().bytes
     };
-    assert!((50_000..80_000).contains(&(taken(1100) - taken(100))), "about 60 bytes each");
-    let config = one_shard(10, 1000).with_cached_bytes_max(taken(100) + taken(200));
+    assert!((50_000..80_000).contains(&(bytes_with(1100) - bytes_with(100))), "about 60 bytes each");
+    let config = one_shard(10, 1000).with_cached_bytes_max(bytes_with(100) + bytes_with(200));
     let mut broker = Broker::new(config.clone());
     let first = broker.open(&fetch(0, 0).with_first_partitions(FOO, 100));
     let second = broker.open(&fetch(0, 0).with_first_partitions(FOO, 200));
-    let third = broker.serve(&fetch(0, 0).with_partition(BAR, 0), |_| at(10));
+    let third = broker.serve(&fetch(0, 0).with_partition(BAR, 0), |_| at_hwm(10));
     assert_eq!(third, response_with(0, &["bar-0"]));
     let imported = FetchCache::import(config, &broker.cache.export());
     assert_eq!(imported.expect("an exported state is valid").stats().sessions, 2);
     // A request that grows a session over the limit gets its response, and ends the session.
-    let growth = broker.serve(&fetch(first, 1).with_first_partitions(BAR, 100), |_| at(10));
+    let growth = broker.serve(&fetch(first, 1).with_first_partitions(BAR, 100), |_| at_hwm(10));
     assert_eq!(growth.partitions.len(), 100);
-    assert_eq!(broker.serve(&fetch(first, 2), |_| at(10)), not_found());
-    assert_eq!(broker.live(), [second]);
+    assert_eq!(broker.serve(&fetch(first, 2), |_| at_hwm(10)), not_found());
+    assert_eq!(broker.session_ids(), [second]);
     broker.cache.close(second);
     assert_eq!(broker.cache.stats().bytes, 0);
 }
@@ -173,26 +173,26 @@ fn memory_is_limited_over_all_sessions() {
 #[test]
 fn a_response_with_too_many_repeated_partitions_closes_its_session() {
     let missing = failed(ErrorCode::UnknownTopicOrPartition);
-    let elsewhere = at(10).preferred();
-    for tracking in MODES {
-        for repeated in [missing, elsewhere] {
+    let redirected = at_hwm(10).preferred();
+    for tracking in TRACKING_MODES {
+        for repeated in [missing, redirected] {
             let config = one_shard(10, 1000).with_change_tracking(tracking);
             let mut broker = Broker::new(config.with_repeated_partitions_max(2));
             let id = broker.open(&fetch(0, 0).with_first_partitions(FOO, 4));
-            let mut serve = |epoch, row: &dyn Fn(&str) -> ReadResult| {
+            let mut serve = |epoch, result: &dyn Fn(&str) -> ReadResult| {
                 broker.cache.mark_all();
-                broker.serve(&fetch(id, epoch), row)
+                broker.serve(&fetch(id, epoch), result)
             };
             // A newly reported state does not count as repeated, even if it is an error.
             let all = response_with(id, &["foo-0", "foo-1", "foo-2", "foo-3"]);
             assert_eq!(serve(1, &|_| failed(ErrorCode::NotLeaderOrFollower)), all);
-            assert_eq!(serve(2, &|_| at(10)), all);
-            let few = |label: &str| if label < "foo-2" { repeated } else { at(10) };
+            assert_eq!(serve(2, &|_| at_hwm(10)), all);
+            let few = |label: &str| if label < "foo-2" { repeated } else { at_hwm(10) };
             for epoch in 3..9 {
                 assert_eq!(serve(epoch, &few), response_with(id, &["foo-0", "foo-1"]));
             }
             // The fourth partition has records, and does not count either.
-            let many = |label: &str| if label < "foo-3" { repeated } else { at(10).records(7) };
+            let many = |label: &str| if label < "foo-3" { repeated } else { at_hwm(10).records(7) };
             let mut epoch = 9;
             if repeated.error == ErrorCode::UnknownTopicOrPartition {
                 assert_eq!(serve(epoch, &many), all, "the third is new");

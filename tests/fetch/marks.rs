@@ -3,7 +3,7 @@
 //! quiet partition is one that a fetch skipped as unchanged.
 
 use crate::host::{
-    BAR, Broker, FOO, Request, ZAR, at, broker, drain_marks, failed, fetch, mark, response_with,
+    BAR, Broker, FOO, Request, ZAR, at_hwm, broker, drain_marks, failed, fetch, mark, response_with,
     superseded,
 };
 use kafka_coordination::fetch::{Change, ChangeTracking, FetchContext, FetcherKind, Profile};
@@ -19,7 +19,7 @@ fn an_idle_fetch_visits_nothing_until_a_partition_is_marked() {
     assert_eq!(context.partition_count(), 500);
     assert_eq!(mark(&mut broker, FOO, 123, Change::HighWatermark), [id]);
     assert_eq!(broker.visited(&context), ["foo-123"]);
-    assert_eq!(broker.respond(context, |_| at(11)), response_with(id, &["foo-123"]));
+    assert_eq!(broker.respond(context, |_| at_hwm(11)), response_with(id, &["foo-123"]));
 }
 
 #[test]
@@ -29,19 +29,19 @@ fn a_mark_between_the_visit_and_the_response_is_not_lost() {
     let epoch = drain_marks(&mut broker, id);
     mark(&mut broker, FOO, 0, Change::HighWatermark);
     let context = broker.begin(&fetch(id, epoch));
-    let reads = broker.read(&context, |_| at(11));
+    let reads = broker.read(&context, |_| at_hwm(11));
     mark(&mut broker, FOO, 0, Change::HighWatermark);
     mark(&mut broker, FOO, 2, Change::HighWatermark);
     assert_eq!(broker.finish(context, reads), response_with(id, &["foo-0"]));
     let context = broker.begin(&fetch(id, epoch + 1));
     assert_eq!(broker.visited(&context), ["foo-0", "foo-2"]);
-    assert_eq!(broker.respond(context, |_| at(12)), response_with(id, &["foo-0", "foo-2"]));
+    assert_eq!(broker.respond(context, |_| at_hwm(12)), response_with(id, &["foo-0", "foo-2"]));
     let context = broker.begin(&fetch(id, epoch + 2));
     assert!(broker.visited(&context).is_empty());
 }
 
 #[test]
-fn only_the_last_visit_counts() {
+fn a_mark_before_the_last_visit_of_a_fetch_is_cleared_by_its_response() {
     let mut broker = broker(10, ChangeTracking::On);
     let id = broker.open(&fetch(0, 0).with_first_partitions(FOO, 3));
     let epoch = drain_marks(&mut broker, id);
@@ -51,7 +51,7 @@ fn only_the_last_visit_counts() {
     }
     assert_eq!(broker.visited(&context), ["foo-0", "foo-2"], "in the order of the session");
     mark(&mut broker, FOO, 0, Change::HighWatermark);
-    assert_eq!(broker.respond(context, |_| at(11)), response_with(id, &["foo-0", "foo-2"]));
+    assert_eq!(broker.respond(context, |_| at_hwm(11)), response_with(id, &["foo-0", "foo-2"]));
     let context = broker.begin(&fetch(id, epoch + 1));
     assert!(broker.visited(&context).is_empty());
 }
@@ -63,7 +63,7 @@ fn an_unreported_partition_stays_due_for_a_visit() {
         ("throttled", |broker, context| drop(broker.throttle(context, 5))),
         ("dropped", |_, context| drop(context)),
         ("superseded", |broker, context| {
-            let reads = broker.read(&context, |_| at(11));
+            let reads = broker.read(&context, |_| at_hwm(11));
             let (id, epoch) = (context.session_id(), broker.session(context.session_id()).epoch);
             drop(broker.begin(&fetch(id, epoch)));
             assert_eq!(broker.finish(context, reads), superseded(id));
@@ -78,29 +78,29 @@ fn an_unreported_partition_stays_due_for_a_visit() {
         assert_eq!(broker.visited(&context), ["foo-1"]);
         respond(&mut broker, context);
         let epoch = broker.session(id).epoch;
-        let response = broker.serve(&fetch(id, epoch), |_| at(11));
+        let response = broker.serve(&fetch(id, epoch), |_| at_hwm(11));
         assert_eq!(response, response_with(id, &["foo-1"]), "{how}");
     }
 }
 
 #[test]
 fn a_partition_with_more_to_report_is_visited_again_without_a_mark() {
-    let rows = [
-        ("records", at(10).records(1), true),
-        ("withheld", at(10).revisit(), true),
+    let cases = [
+        ("records", at_hwm(10).records(1), true),
+        ("withheld", at_hwm(10).revisit(), true),
         ("an error", failed(ErrorCode::NotLeaderOrFollower), true),
-        ("a preferred replica", at(10).preferred(), true),
-        ("a diverging epoch", at(10).diverging(), true),
-        ("a high watermark", at(11), false),
-        ("a log start", at(10).log_start(1), false),
-        ("nothing", at(10), false),
+        ("a preferred replica", at_hwm(10).preferred(), true),
+        ("a diverging epoch", at_hwm(10).diverging(), true),
+        ("a high watermark", at_hwm(11), false),
+        ("a log start", at_hwm(10).log_start(1), false),
+        ("nothing", at_hwm(10), false),
     ];
-    for (what, row, is_visited) in rows {
+    for (what, result, is_visited) in cases {
         let mut broker = broker(10, ChangeTracking::On);
         let id = broker.open(&fetch(0, 0).with_first_partitions(FOO, 2));
         let epoch = drain_marks(&mut broker, id);
         mark(&mut broker, FOO, 0, Change::Unspecified);
-        let _ = broker.serve(&fetch(id, epoch), |_| row);
+        let _ = broker.serve(&fetch(id, epoch), |_| result);
         let context = broker.begin(&fetch(id, epoch + 1));
         let visited = broker.visited(&context);
         assert_eq!(visited.is_empty(), !is_visited, "{what}: {visited:?}");
@@ -108,7 +108,7 @@ fn a_partition_with_more_to_report_is_visited_again_without_a_mark() {
 }
 
 #[test]
-fn a_request_that_names_a_partition_visits_it() {
+fn a_request_that_lists_a_partition_visits_it() {
     let mut broker = broker(10, ChangeTracking::On);
     let id = broker.open(&fetch(0, 0).with_first_partitions(FOO, 3));
     let epoch = drain_marks(&mut broker, id);
@@ -117,7 +117,7 @@ fn a_request_that_names_a_partition_visits_it() {
             .with_partition(FOO, 2)
             .with_partition(BAR, 0)
             .with_partition(FOO, 0)
-            .forgets(FOO, 0),
+            .with_forgotten(FOO, 0),
     );
     assert_eq!(broker.visited(&context), ["foo-2", "bar-0"]);
 }
@@ -130,10 +130,10 @@ fn a_change_of_profile_visits_all_partitions() {
     let other = Profile { host: 7, ..Profile::default() };
     let context = broker.begin(&fetch(id, epoch).profile(other));
     assert_eq!(broker.visited(&context).len(), 2);
-    let _ = broker.respond(context, |_| at(10));
+    let _ = broker.respond(context, |_| at_hwm(10));
     let context = broker.begin(&fetch(id, epoch + 1).profile(other));
     assert!(broker.visited(&context).is_empty());
-    let _ = broker.respond(context, |_| at(10));
+    let _ = broker.respond(context, |_| at_hwm(10));
     let context = broker.begin(&fetch(id, epoch + 2));
     assert_eq!(broker.visited(&context).len(), 2, "the first profile is a change again");
 }
@@ -173,7 +173,7 @@ fn a_mark_reaches_the_sessions_that_it_affects() {
 fn a_mark_reports_waiting_sessions_and_the_last_quiet_time() {
     let mut broker = broker(10, ChangeTracking::On);
     let id = broker.open(&fetch(0, 0).follower().with_first_partitions(FOO, 2));
-    drain_marks(broker.at(50), id);
+    drain_marks(broker.at_time(50), id);
     let marked = |broker: &mut Broker, partition| {
         let mut affected = None;
         let foo = TopicId::from_u128(FOO.id);
@@ -185,12 +185,12 @@ fn a_mark_reports_waiting_sessions_and_the_last_quiet_time() {
     assert!(!first.is_waiting);
     assert_eq!(first.quiet_at, Some(Monotonic::from_millis(50)));
     assert_eq!(marked(&mut broker, 0).quiet_at, None, "it was marked before");
-    let context = broker.at(70).begin(&fetch(id, 3).follower());
+    let context = broker.at_time(70).begin(&fetch(id, 3).follower());
     assert_eq!(broker.visited(&context), ["foo-0"]);
     let second = marked(&mut broker, 1);
     assert!(second.is_waiting);
     assert_eq!(second.quiet_at, Some(Monotonic::from_millis(70)), "as of the last visit");
-    let _ = broker.respond(context, |_| at(10));
+    let _ = broker.respond(context, |_| at_hwm(10));
     assert!(!marked(&mut broker, 1).is_waiting);
 }
 
@@ -200,7 +200,7 @@ fn a_session_with_a_partly_resolved_topic_is_marked_once() {
     let id = broker.open(&fetch(0, 0).with_partition(FOO, 0));
     broker.names.clear();
     // Partition 64 is unresolved, and shares its slot in the change index with partition 0.
-    let _ = broker.serve(&fetch(id, 1).with_partition(FOO, 64), |_| at(10));
+    let _ = broker.serve(&fetch(id, 1).with_partition(FOO, 64), |_| at_hwm(10));
     assert_eq!(mark(&mut broker, FOO, 0, Change::HighWatermark), [id]);
     assert_eq!(mark(&mut broker, FOO, 64, Change::HighWatermark), [id]);
 }
@@ -211,7 +211,7 @@ fn partly_resolved(broker: &mut Broker) -> i32 {
     broker.add_topic(FOO);
     let id = broker.open(&fetch(0, 0).with_partition(FOO, 0));
     broker.names.remove(&FOO.id);
-    let _ = broker.serve(&fetch(id, 1).with_partition(FOO, 1), |_| at(10));
+    let _ = broker.serve(&fetch(id, 1).with_partition(FOO, 1), |_| at_hwm(10));
     broker.add_topic(FOO);
     id
 }
@@ -221,21 +221,21 @@ fn removing_a_session_with_a_partly_resolved_topic_keeps_the_change_index_intact
     let mut broker = broker(10, ChangeTracking::On);
     let other = broker.open(&fetch(0, 0).with_partition(FOO, 0));
     let first = partly_resolved(&mut broker);
-    let _ = broker.serve(&fetch(first, -1), |_| at(10));
+    let _ = broker.serve(&fetch(first, -1), |_| at_hwm(10));
     // This session replaces the first, and has other topics at the same indexes.
     let id = broker.open(&fetch(0, 0).with_partition(BAR, 0).with_partition(ZAR, 0));
-    let _ = broker.serve(&fetch(other, -1), |_| at(10));
+    let _ = broker.serve(&fetch(other, -1), |_| at_hwm(10));
     drain_marks(&mut broker, id);
     let epoch = broker.session(id).epoch;
     let _ =
-        broker.serve(&fetch(id, epoch).with_partition(ZAR, 5).with_partition(BAR, 5), |_| at(10));
-    let _ = broker.serve(&fetch(id, epoch + 1), |_| at(10));
+        broker.serve(&fetch(id, epoch).with_partition(ZAR, 5).with_partition(BAR, 5), |_| at_hwm(10));
+    let _ = broker.serve(&fetch(id, epoch + 1), |_| at_hwm(10));
     for (topic, partition, label) in [(ZAR, 5, "zar-5"), (BAR, 5, "bar-5"), (ZAR, 0, "zar-0")] {
         assert_eq!(mark(&mut broker, topic, partition, Change::HighWatermark), [id], "{label}");
         let epoch = broker.session(id).epoch;
         let context = broker.begin(&fetch(id, epoch));
         assert_eq!(broker.visited(&context), [label]);
-        let _ = broker.respond(context, |_| at(10));
+        let _ = broker.respond(context, |_| at_hwm(10));
     }
 }
 
@@ -255,16 +255,16 @@ fn marks_find_exactly_the_live_sessions_under_session_churn() {
         if round % 4 != 0 && round % 3 == 0 {
             broker.names.clear();
             let _ = broker
-                .serve(&fetch(id, 1).with_partition(FOO, 7).with_partition(BAR, 7), |_| at(10));
+                .serve(&fetch(id, 1).with_partition(FOO, 7).with_partition(BAR, 7), |_| at_hwm(10));
         }
         if round % 4 != 0 && round % 5 == 0 {
             let epoch = broker.session(id).epoch;
-            let _ = broker.serve(&fetch(id, epoch).forgets(FOO, round % 5), |_| at(10));
+            let _ = broker.serve(&fetch(id, epoch).with_forgotten(FOO, round % 5), |_| at_hwm(10));
         }
         live.push((id, request));
         if round % 3 != 1 {
             let (id, _) = live.remove((round as usize * 7) % live.len());
-            let _ = broker.serve(&fetch(id, -1), |_| at(10));
+            let _ = broker.serve(&fetch(id, -1), |_| at_hwm(10));
         }
         for (topic, partition) in [(FOO, round % 5), (BAR, 7)] {
             let mut affected = mark(&mut broker, topic, partition, Change::Unspecified);
@@ -272,12 +272,12 @@ fn marks_find_exactly_the_live_sessions_under_session_churn() {
             let state = broker.cache.export();
             let holders = state.sessions.iter().filter(|session| {
                 session.partitions.iter().any(|it| {
-                    let is_it = if session.uses_topic_ids {
+                    let is_match = if session.uses_topic_ids {
                         it.topic_id.as_u128() == topic.id
                     } else {
                         it.topic.as_deref() == Some(topic.name)
                     };
-                    is_it && it.partition == partition
+                    is_match && it.partition == partition
                 })
             });
             let holders: Vec<i32> = holders.map(|it| it.id).collect();
@@ -292,18 +292,18 @@ fn mark_all_during_a_fetch_makes_the_next_fetch_visit_all_partitions() {
     let id = broker.open(&fetch(0, 0).with_first_partitions(FOO, 3));
     let epoch = drain_marks(&mut broker, id);
     let context = broker.begin(&fetch(id, epoch));
-    let reads = broker.read(&context, |_| at(11));
+    let reads = broker.read(&context, |_| at_hwm(11));
     assert!(reads.is_empty());
     broker.cache.mark_all();
     assert_eq!(broker.finish(context, reads), response_with(id, &[]));
     let context = broker.begin(&fetch(id, epoch + 1));
     assert_eq!(broker.visited(&context).len(), 3);
-    let reads = broker.read(&context, |_| at(11));
+    let reads = broker.read(&context, |_| at_hwm(11));
     broker.cache.mark_all();
     assert_eq!(broker.finish(context, reads).partitions.len(), 3);
     let context = broker.begin(&fetch(id, epoch + 2));
     assert_eq!(broker.visited(&context).len(), 3);
-    let _ = broker.respond(context, |_| at(11));
+    let _ = broker.respond(context, |_| at_hwm(11));
     let context = broker.begin(&fetch(id, epoch + 3));
     assert!(broker.visited(&context).is_empty());
 }
@@ -312,13 +312,13 @@ fn mark_all_during_a_fetch_makes_the_next_fetch_visit_all_partitions() {
 fn a_partition_that_is_still_due_for_a_visit_has_no_quiet_time() {
     let mut broker = broker(10, ChangeTracking::On);
     let id = broker.open(&fetch(0, 0).follower().with_first_partitions(FOO, 2));
-    drain_marks(broker.at(50), id);
+    drain_marks(broker.at_time(50), id);
     // From here on partition 0 has records that the follower has not fetched past.
     mark(&mut broker, FOO, 0, Change::Appended);
-    let _ = broker.at(60).serve(&fetch(id, 3).follower(), |_| at(10).records(1));
+    let _ = broker.at_time(60).serve(&fetch(id, 3).follower(), |_| at_hwm(10).records(1));
     broker.cache.mark_all();
-    let context = broker.at(70).begin(&fetch(id, 4).follower());
-    let reads = broker.read(&context, |_| at(10));
+    let context = broker.at_time(70).begin(&fetch(id, 4).follower());
+    let reads = broker.read(&context, |_| at_hwm(10));
     broker.cache.mark_all();
     let _ = broker.finish(context, reads);
     let foo = TopicId::from_u128(FOO.id);
@@ -340,13 +340,13 @@ fn a_partition_read_without_a_visit_is_tracked_like_a_visited_one() {
     let foo = TopicId::from_u128(FOO.id);
     let slot = broker.cache.slots(&context).find(foo, "", 1).expect("the session has it");
     // The partition is even read twice, with a leader change in between.
-    let reads = [at(10), failed(ErrorCode::NotLeaderOrFollower)];
-    let reads = reads.map(|row| (String::from("foo-1"), row.of(slot)));
+    let reads = [at_hwm(10), failed(ErrorCode::NotLeaderOrFollower)];
+    let reads = reads.map(|result| (String::from("foo-1"), result.to_read(slot)));
     assert_eq!(broker.finish(context, reads.into()), response_with(id, &["foo-1"]));
     // An error is repeated until it clears.
     let context = broker.begin(&fetch(id, epoch + 1));
     assert_eq!(broker.visited(&context), ["foo-1"]);
-    let response = broker.respond(context, |_| at(10));
+    let response = broker.respond(context, |_| at_hwm(10));
     assert_eq!(response, response_with(id, &["foo-1"]));
     let context = broker.begin(&fetch(id, epoch + 2));
     assert!(broker.visited(&context).is_empty());

@@ -1,6 +1,6 @@
 //! How a broker passes a request to the cache, and gets the topics of the response.
 
-use crate::host::{PARAMS, ScriptedRandom, at};
+use crate::host::{PARAMS, ScriptedRandom, at_hwm};
 use core::cell::Cell;
 use kafka_coordination::fetch::{
     CacheConfig, FetchCache, FetchMetadata, FetchRequest, FetcherKind, PartitionRead,
@@ -10,7 +10,7 @@ use kafka_coordination::{ErrorCode, Monotonic, TopicId, TopicName};
 
 const NOW: Monotonic = Monotonic::from_millis(0);
 
-const fn wanted(partition: i32) -> PartitionRequest {
+const fn partition_request(partition: i32) -> PartitionRequest {
     PartitionRequest { partition, params: PARAMS }
 }
 
@@ -27,11 +27,11 @@ fn with_lists_groups_adjacent_partitions_by_topic() {
         ..FetchRequest::new(13, FetchMetadata::new_incremental(7))
     };
     let list = [
-        (id(1), "a", wanted(5)),
-        (id(1), "a", wanted(2)),
-        (id(2), "a", wanted(0)),
-        (id(2), "b", wanted(1)),
-        (id(1), "a", wanted(5)),
+        (id(1), "a", partition_request(5)),
+        (id(1), "a", partition_request(2)),
+        (id(2), "a", partition_request(0)),
+        (id(2), "b", partition_request(1)),
+        (id(1), "a", partition_request(5)),
     ];
     let forgotten = [(id(3), "c", 8), (id(3), "c", 9)];
     let seen = request.with_lists(list, forgotten, |request| {
@@ -62,7 +62,7 @@ fn response_topics_groups_the_included_partitions_in_order() {
     for (version, topics) in [(12, vec!["a"]), (13, vec!["a", "a", "a"])] {
         let mut cache = FetchCache::default();
         // Below version 13 both ids are the same topic "a", so its partition 0 is a duplicate.
-        let partitions = list.map(|(id, name, partition)| (id, name, wanted(partition)));
+        let partitions = list.map(|(id, name, partition)| (id, name, partition_request(partition)));
         let names = |_: TopicId| Some(TopicName::from("a"));
         let request = FetchRequest::new(version, FetchMetadata::LEGACY);
         let context = request.with_lists(partitions, [], |it| cache.begin(it, &names, NOW));
@@ -72,18 +72,18 @@ fn response_topics_groups_the_included_partitions_in_order() {
             found.push((it.topic_id, it.topic.cloned(), (it.topic_id, it.partition)));
         }
         // A read that is not marked as included is omitted.
-        let stray = reads[0];
+        let excluded = reads[0];
         cache.finish(context, &mut reads, &mut ScriptedRandom::default(), NOW);
-        reads.push(stray);
+        reads.push(excluded);
         found.push((id(9), None, (id(9), 9)));
         let response = response_topics(version, &reads, found.clone());
         assert_eq!(
             response.iter().map(|it| it.name.as_deref().unwrap()).collect::<Vec<_>>(),
             topics
         );
-        let carried: Vec<_> = response.into_iter().flat_map(|topic| topic.partitions).collect();
+        let included_partitions: Vec<_> = response.into_iter().flat_map(|topic| topic.partitions).collect();
         let all: Vec<_> = found.into_iter().map(|(.., it)| it).collect();
-        assert_eq!(carried, all[..all.len() - 1]);
+        assert_eq!(included_partitions, all[..all.len() - 1]);
     }
 }
 
@@ -92,7 +92,7 @@ fn a_host_without_topic_ids_has_no_names_to_look_up() {
     let mut cache = FetchCache::default();
     for (version, error) in [(12, ErrorCode::None), (13, ErrorCode::UnknownTopicId)] {
         let request = FetchRequest::new(version, FetchMetadata::INITIAL);
-        let list = [(id(1), "foo", wanted(0))];
+        let list = [(id(1), "foo", partition_request(0))];
         let context = request.with_lists(list, [], |request| cache.begin(request, &(), NOW));
         let topic = cache.visit(&context).next().expect("one").topic.cloned();
         assert_eq!(topic.is_none(), error == ErrorCode::UnknownTopicId);
@@ -101,13 +101,13 @@ fn a_host_without_topic_ids_has_no_names_to_look_up() {
 
 #[test]
 fn a_name_is_looked_up_once_per_topic_and_only_while_unresolved() {
-    let requested = Cell::new(0);
+    let lookups = Cell::new(0);
     let known = Cell::new(false);
     let names = |_: TopicId| {
-        requested.set(requested.get() + 1);
+        lookups.set(lookups.get() + 1);
         known.get().then(|| TopicName::from("foo"))
     };
-    let partitions: Vec<_> = (0..1000).map(wanted).collect();
+    let partitions: Vec<_> = (0..1000).map(partition_request).collect();
     let topics = [1, 2].map(|it| RequestTopic { id: id(it), name: "", partitions: &partitions });
     let request = |session_id, epoch, topics| FetchRequest {
         topics,
@@ -115,28 +115,28 @@ fn a_name_is_looked_up_once_per_topic_and_only_while_unresolved() {
     };
     let mut cache = FetchCache::new(CacheConfig::default());
     let context = cache.begin(&request(0, 0, &topics), &names, NOW);
-    assert_eq!(requested.take(), 2, "once for each of two topics of 1000 partitions");
-    let mut reads: Vec<_> = cache.visit(&context).map(|it| at(10).of(it.slot)).collect();
+    assert_eq!(lookups.take(), 2, "once for each of two topics of 1000 partitions");
+    let mut reads: Vec<_> = cache.visit(&context).map(|it| at_hwm(10).to_read(it.slot)).collect();
     let session = cache.finish(context, &mut reads, &mut ScriptedRandom::default(), NOW).session_id;
     drop(cache.begin(&request(session, 1, &[]), &names, NOW));
-    assert_eq!(requested.take(), 2, "both are unresolved");
+    assert_eq!(lookups.take(), 2, "both are unresolved");
     known.set(true);
     drop(cache.begin(&request(session, 2, &topics), &names, NOW));
-    assert_eq!(requested.take(), 2, "they resolve; what the request lists is there already");
+    assert_eq!(lookups.take(), 2, "they resolve; what the request lists is there already");
     drop(cache.begin(&request(session, 3, &topics), &names, NOW));
     drop(cache.begin(&request(session, 4, &[]), &names, NOW));
-    assert_eq!(requested.take(), 0, "all are resolved");
+    assert_eq!(lookups.take(), 0, "all are resolved");
 }
 
 #[test]
 fn several_partitions_under_the_zero_topic_id_are_unknown() {
     let mut cache = FetchCache::default();
-    let list = [(TopicId::ZERO, "", wanted(0)), (TopicId::ZERO, "", wanted(1))];
+    let list = [(TopicId::ZERO, "", partition_request(0)), (TopicId::ZERO, "", partition_request(1))];
     let request = FetchRequest::new(13, FetchMetadata::INITIAL);
     let context = request.with_lists(list, [], |request| cache.begin(request, &(), NOW));
     let visited: Vec<_> = cache.visit(&context).map(|it| (it.topic.cloned(), it.slot)).collect();
     assert!(matches!(visited[..], [(None, _), (None, _)]), "{visited:?}");
-    let mut reads: Vec<_> = visited.iter().map(|&(_, slot)| at(0).of(slot)).collect();
+    let mut reads: Vec<_> = visited.iter().map(|&(_, slot)| at_hwm(0).to_read(slot)).collect();
     let response = cache.finish(context, &mut reads, &mut ScriptedRandom::default(), NOW);
     assert_eq!((response.error, reads.len()), (ErrorCode::None, 2));
 }

@@ -1,6 +1,6 @@
 //! Session eviction, and single-shard caches.
 
-use crate::host::{BAR, Broker, FOO, at, fetch, response_with};
+use crate::host::{BAR, Broker, FOO, at_hwm, fetch, response_with};
 use kafka_coordination::fetch::{CacheConfig, EvictionReason, FetchCache, ShardRouter, StateError};
 use kafka_coordination::{ErrorCode, Monotonic};
 
@@ -8,16 +8,16 @@ use kafka_coordination::{ErrorCode, Monotonic};
 /// other clients.
 #[test]
 fn a_client_that_opens_a_session_on_every_poll_evicts_no_active_session() {
-    let mut broker = Broker::of_one_shard(2, 120_000);
+    let mut broker = Broker::with_one_shard(2, 120_000);
     let good = broker.open(&fetch(0, 0).with_first_partitions(FOO, 10));
     assert_eq!(good, 1);
     let mut epoch = 0;
     let mut touch = |broker: &mut Broker, now| {
         epoch += 1;
-        assert_eq!(broker.at(now).serve(&fetch(good, epoch), |_| at(10)), response_with(good, &[]));
+        assert_eq!(broker.at_time(now).serve(&fetch(good, epoch), |_| at_hwm(10)), response_with(good, &[]));
     };
     let churn = |broker: &mut Broker, now| {
-        let response = broker.at(now).serve(&fetch(0, 0).with_partition(BAR, 0), |_| at(10));
+        let response = broker.at_time(now).serve(&fetch(0, 0).with_partition(BAR, 0), |_| at_hwm(10));
         assert_eq!(response.error, ErrorCode::None);
         assert_eq!(response.partitions, ["bar-0"], "the data is complete");
         response.session_id
@@ -31,7 +31,7 @@ fn a_client_that_opens_a_session_on_every_poll_evicts_no_active_session() {
     touch(&mut broker, 120_500);
     assert_eq!(churn(&mut broker, 121_000), 0, "session 2 is exactly 120,000 old");
     assert_eq!(churn(&mut broker, 121_001), 3);
-    assert_eq!(broker.live(), [good, 3]);
+    assert_eq!(broker.session_ids(), [good, 3]);
     assert_eq!(broker.cache.stats().evictions(), 1);
     touch(&mut broker, 121_002);
 }
@@ -40,18 +40,18 @@ fn a_client_that_opens_a_session_on_every_poll_evicts_no_active_session() {
 /// order when it is full again.
 #[test]
 fn a_cache_that_fills_up_again_evicts_the_stalest_session() {
-    let mut broker = Broker::of_one_shard(6, 100);
-    let mut open = |now| broker.at(now).open(&fetch(0, 0).with_partition(FOO, 0));
+    let mut broker = Broker::with_one_shard(6, 100);
+    let mut open = |now| broker.at_time(now).open(&fetch(0, 0).with_partition(FOO, 0));
     let first: Vec<i32> = (0..6).map(&mut open).collect();
     let seventh = open(101);
-    assert!(!broker.live().contains(&first[0]));
+    assert!(!broker.session_ids().contains(&first[0]));
     for &id in &first[1..5] {
         broker.cache.close(id);
     }
-    let mut open = |now| broker.at(now).open(&fetch(0, 0).with_partition(FOO, 0));
+    let mut open = |now| broker.at_time(now).open(&fetch(0, 0).with_partition(FOO, 0));
     let next: Vec<i32> = (110..114).map(&mut open).collect();
     let _ = open(150);
-    let live = broker.live();
+    let live = broker.session_ids();
     assert!(!live.contains(&first[5]), "it was idle for longest");
     assert!(live.contains(&seventh) && next.iter().all(|id| live.contains(id)));
 }
@@ -77,22 +77,22 @@ fn single_shard_caches_with_a_router_equal_one_sharded_cache() {
             broker.random.scripted = [7 + u32::try_from(round).unwrap()].into();
         }
         let request = fetch(old, 0).with_partition(FOO, 0);
-        let expected = whole.serve(&request, |_| at(10));
+        let expected = whole.serve(&request, |_| at_hwm(10));
         if let Some(shard) = router.shard_of(old) {
             shards[shard].cache.close(old);
         }
         let next = router.next_shard();
-        assert_eq!(shards[next].serve(&request, |_| at(10)), expected, "{round}");
+        assert_eq!(shards[next].serve(&request, |_| at_hwm(10)), expected, "{round}");
         ids.push(expected.session_id);
         // Then an incremental request for one of the sessions.
         let id = ids[round * 5 % ids.len()];
         let request = fetch(id, 1).with_partition(BAR, 0);
-        let expected = whole.serve(&request, |_| at(10));
+        let expected = whole.serve(&request, |_| at_hwm(10));
         let shard = router.shard_of(id).unwrap_or(0);
-        assert_eq!(shards[shard].serve(&request, |_| at(10)), expected, "{round}");
+        assert_eq!(shards[shard].serve(&request, |_| at_hwm(10)), expected, "{round}");
     }
-    let live: Vec<i32> = shards.iter().flat_map(Broker::live).collect();
-    assert_eq!(live, whole.live());
+    let live: Vec<i32> = shards.iter().flat_map(Broker::session_ids).collect();
+    assert_eq!(live, whole.session_ids());
     assert!(!live.is_empty());
 }
 
@@ -118,10 +118,10 @@ fn the_state_of_a_shard_is_imported_only_into_that_shard() {
 
 #[test]
 fn the_host_gets_the_evicted_session_and_the_reason() {
-    let mut broker = Broker::of_one_shard(1, 1000);
+    let mut broker = Broker::with_one_shard(1, 1000);
     let first = broker.open(&fetch(0, 0).principal(7).with_partition(FOO, 0));
     let mut create = |now: i64, request| {
-        let context = broker.at(now).begin(&request);
+        let context = broker.at_time(now).begin(&request);
         let mut reads = Vec::new();
         let now = Monotonic::from_millis(now);
         let (cache, random) = (&mut broker.cache, &mut broker.random);

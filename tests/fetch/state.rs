@@ -1,7 +1,7 @@
 //! Export and import of a cache's state, and the states that are rejected.
 
 use crate::host::{
-    BAR, Broker, FOO, ReadResult, Request, ZAR, at, failed, fetch, one_shard, response_with,
+    BAR, Broker, FOO, ReadResult, Request, ZAR, at_hwm, failed, fetch, one_shard, response_with,
 };
 use crate::seed::seeds;
 use kafka_coordination::ErrorCode;
@@ -25,17 +25,17 @@ fn valid_state() -> (CacheConfig, CacheState) {
 }
 
 /// Applies `corrupt` to the valid state and its config, and returns the error of the import.
-fn import_error(break_it: impl FnOnce(CacheConfig, &mut CacheState) -> CacheConfig) -> StateError {
+fn import_error(corrupt: impl FnOnce(CacheConfig, &mut CacheState) -> CacheConfig) -> StateError {
     let (config, mut state) = valid_state();
     assert!(FetchCache::import(config.clone(), &state).is_ok());
-    let config = break_it(config, &mut state);
+    let config = corrupt(config, &mut state);
     let error = FetchCache::import(config, &state).expect_err("it is broken");
     assert!(!error.to_string().is_empty());
     error
 }
 
 #[test]
-fn an_id_that_no_shard_issues_is_refused() {
+fn an_id_that_no_shard_issues_is_rejected() {
     for id in [0, -1, i32::MIN, i32::MAX] {
         let error = import_error(|config, state| {
             state.sessions[0].id = id;
@@ -46,7 +46,7 @@ fn an_id_that_no_shard_issues_is_refused() {
 }
 
 #[test]
-fn a_duplicate_session_is_refused() {
+fn a_duplicate_session_is_rejected() {
     let error = import_error(|config, state| {
         state.sessions[1].id = 1;
         config
@@ -55,7 +55,7 @@ fn a_duplicate_session_is_refused() {
 }
 
 #[test]
-fn a_session_epoch_below_one_is_refused() {
+fn a_session_epoch_below_one_is_rejected() {
     for epoch in [0, -1, i32::MIN] {
         let error = import_error(|config, state| {
             state.sessions[1].epoch = epoch;
@@ -66,7 +66,7 @@ fn a_session_epoch_below_one_is_refused() {
 }
 
 #[test]
-fn a_partition_by_id_in_a_session_by_name_is_refused() {
+fn a_session_without_topic_ids_rejects_a_partition_with_an_id_or_without_a_name() {
     let expected = StateError::NotByName { session_id: 2, partition: 1 };
     let error = import_error(|config, state| {
         state.sessions[1].partitions[1].topic = None;
@@ -81,7 +81,7 @@ fn a_partition_by_id_in_a_session_by_name_is_refused() {
 }
 
 #[test]
-fn a_duplicate_partition_is_refused() {
+fn a_duplicate_partition_is_rejected() {
     for session in [0, 1] {
         let error = import_error(|config, state| {
             let partitions = &mut state.sessions[session].partitions;
@@ -102,7 +102,7 @@ fn a_duplicate_partition_is_refused() {
 }
 
 #[test]
-fn a_state_beyond_the_limit_is_refused() {
+fn a_state_beyond_the_limit_is_rejected() {
     let error = import_error(|config, _| config.with_slots(1).unwrap());
     let full = StateError::ShardFull { shard: 0, capacity: 1, sessions: 2 };
     assert_eq!(error, full);
@@ -137,10 +137,10 @@ fn imported_sessions_count_against_the_limits() {
     let mut broker = Broker::new(config.clone());
     broker.cache = FetchCache::import(config, &state).expect("it fits");
     let one_more = fetch(0, 0).principal(7).with_partition(FOO, 0);
-    assert_eq!(broker.serve(&one_more, |_| at(10)).session_id, 0);
+    assert_eq!(broker.serve(&one_more, |_| at_hwm(10)).session_id, 0);
     let close = fetch(1, -1);
-    let _ = broker.serve(&close, |_| at(10));
-    assert_ne!(broker.serve(&one_more, |_| at(10)).session_id, 0);
+    let _ = broker.serve(&close, |_| at_hwm(10));
+    assert_ne!(broker.serve(&one_more, |_| at_hwm(10)).session_id, 0);
 }
 
 /// Replaces the cache by an import of its own export.
@@ -173,7 +173,7 @@ fn any_request(random: &mut Pcg32, broker: &Broker) -> Request {
         let topic = [FOO, BAR, ZAR][below(3) as usize];
         let partition = below(3) as i32;
         request = match below(3) {
-            0 => request.forgets(topic, partition),
+            0 => request.with_forgotten(topic, partition),
             _ => request.with_partition(topic, partition),
         };
     }
@@ -183,12 +183,12 @@ fn any_request(random: &mut Pcg32, broker: &Broker) -> Request {
 fn read_result(versions: &Versions, label: &str) -> ReadResult {
     let (topic, partition) = label.rsplit_once('-').expect("a label");
     let partition: i32 = partition.parse().expect("a number");
-    let is_it = |&(&at, _): &(&(&str, i32), &u32)| at == (topic, partition);
-    let version = versions.iter().find(is_it).map_or(0, |(_, &version)| version);
+    let is_match = |&(&at, _): &(&(&str, i32), &u32)| at == (topic, partition);
+    let version = versions.iter().find(is_match).map_or(0, |(_, &version)| version);
     match version % 5 {
-        1 => at(10).records(5),
+        1 => at_hwm(10).records(5),
         3 => failed(ErrorCode::NotLeaderOrFollower),
-        _ => at(10 + i64::from(version)),
+        _ => at_hwm(10 + i64::from(version)),
     }
 }
 
@@ -206,7 +206,7 @@ fn an_export_and_import_in_the_middle_changes_no_response() {
             for step in 0..60 {
                 let request = any_request(&mut random, &brokers[0]);
                 let pause = i64::from(random.next_u32() % 40);
-                let knows_bar = !random.next_u32().is_multiple_of(4);
+                let is_bar_in_metadata = !random.next_u32().is_multiple_of(4);
                 let is_throttled = random.next_u32().is_multiple_of(8);
                 let changed = [FOO, BAR, ZAR][random.next_u32() as usize % 3];
                 let partition = random.next_u32() as i32 % 3;
@@ -215,7 +215,7 @@ fn an_export_and_import_in_the_middle_changes_no_response() {
                 let responses = brokers.each_mut().map(|broker| {
                     broker.now += pause;
                     broker.names.remove(&BAR.id);
-                    if knows_bar {
+                    if is_bar_in_metadata {
                         broker.add_topic(BAR);
                     }
                     let id = TopicId::from_u128(changed.id);
@@ -235,24 +235,24 @@ fn an_export_and_import_in_the_middle_changes_no_response() {
 
 #[test]
 fn a_state_moves_between_caches_with_and_without_change_tracking() {
-    let mut broker = Broker::of_one_shard(2, 1000);
+    let mut broker = Broker::with_one_shard(2, 1000);
     let id = broker.open(&fetch(0, 0).with_first_partitions(FOO, 2));
     let tracking = one_shard(2, 1000).with_change_tracking(ChangeTracking::On);
     export_and_import(&mut broker, &tracking);
     // The cache does not know of changes before the import, so it visits all partitions.
-    let response = broker.serve(&fetch(id, 1), |_| at(20));
+    let response = broker.serve(&fetch(id, 1), |_| at_hwm(20));
     assert_eq!(response, response_with(id, &["foo-0", "foo-1"]));
     let context = broker.begin(&fetch(id, 2));
     assert!(broker.visited(&context).is_empty());
     let state = broker.cache.export();
     broker.cache = FetchCache::import(one_shard(2, 1000), &state).expect("it is valid");
-    let response = broker.serve(&fetch(id, 3), |_| at(30));
+    let response = broker.serve(&fetch(id, 3), |_| at_hwm(30));
     assert_eq!(response, response_with(id, &["foo-0", "foo-1"]));
 }
 
 #[cfg(feature = "serde")]
 #[test]
-fn a_stored_state_stays_readable() {
+fn the_serde_format_of_the_exported_state_is_stable() {
     let (config, mut state) = valid_state();
     let [by_id, by_name] = &mut state.sessions[..] else { panic!("two sessions") };
     (by_id.asked_by, by_id.quiet_at) = (FetcherKind::Follower, Some(Monotonic::from_millis(-5)));

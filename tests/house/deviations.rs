@@ -49,8 +49,8 @@ fn module(path: &Path) -> String {
 }
 
 /// The item that the doc comment in line `at` documents, or the function around a plain comment.
-fn marked_name(path: &Path, text: &str, at: usize) -> String {
-    let lines: Vec<&str> = text.lines().map(str::trim_start).collect();
+fn marked_name(path: &Path, contents: &str, at: usize) -> String {
+    let lines: Vec<&str> = contents.lines().map(str::trim_start).collect();
     let (before, after) = lines.split_at(at);
     let line = before.last().copied().unwrap_or_default();
     if line.starts_with("//!") {
@@ -77,12 +77,12 @@ fn marked_name(path: &Path, text: &str, at: usize) -> String {
 /// The `Deviation:` notes in the source: the top-level module, the item and the location of each.
 fn marked() -> Vec<(String, String, String)> {
     let mut found = Vec::new();
-    for (path, text) in source() {
+    for (path, contents) in source() {
         let module = path.components().next().map(|it| it.as_os_str().to_string_lossy());
         let module = module.unwrap_or_default().trim_end_matches(".rs").to_owned();
-        for (number, line) in numbered(&text) {
+        for (number, line) in numbered(&contents) {
             if line.trim_start().starts_with("//") && line.contains(MARK) {
-                let name = marked_name(&path, &text, number);
+                let name = marked_name(&path, &contents, number);
                 found.push((module.clone(), name, format!("src/{}:{number}", path.display())));
             }
         }
@@ -136,8 +136,8 @@ fn page() -> String {
 /// The names of all functions that have the attribute `#[test]`.
 fn test_functions() -> BTreeSet<String> {
     let mut found = BTreeSet::new();
-    for (_, text) in ["src", "tests", "examples"].iter().flat_map(|it| files(&root().join(it))) {
-        for after in text.split("#[test]\n").skip(1) {
+    for (_, contents) in ["src", "tests", "examples"].iter().flat_map(|it| files(&root().join(it))) {
+        for after in contents.split("#[test]\n").skip(1) {
             let function = after.lines().find(|line| line.trim_start().starts_with("fn "));
             found.extend(function.and_then(defined_name).map(str::to_owned));
         }
@@ -171,8 +171,8 @@ fn each_deviation_has_a_row() {
         }
     }
     let mut defined = BTreeSet::new();
-    for (path, text) in source() {
-        defined.extend(text.lines().filter_map(defined_name).map(str::to_owned));
+    for (path, contents) in source() {
+        defined.extend(contents.lines().filter_map(defined_name).map(str::to_owned));
         defined.insert(module(&path));
     }
     for row in &rows {
@@ -203,12 +203,12 @@ fn each_deviation_has_a_reason_and_a_test() {
 
 #[test]
 fn deviation_notes_rows_and_tests_are_parsed() {
-    let name = |path: &str, text: &str| {
-        let at = text.lines().position(|line| line.contains(MARK)).unwrap() + 1;
-        marked_name(Path::new(path), text, at)
+    let name = |path: &str, contents: &str| {
+        let at = contents.lines().position(|line| line.contains(MARK)).unwrap() + 1;
+        marked_name(Path::new(path), contents, at)
     };
-    let text = "/// Deviation: a.\n///\n/// More.\n#[error(\n    \"text\"\n)]\n#[must_use]\npub(super) const fn go(\n";
-    assert_eq!(name("fetch/cache.rs", text), "go");
+    let contents = "/// Deviation: a.\n///\n/// More.\n#[error(\n    \"text\"\n)]\n#[must_use]\npub(super) const fn go(\n";
+    assert_eq!(name("fetch/cache.rs", contents), "go");
     assert_eq!(name("a.rs", "/// `Deviation:` a.\nZero,\n"), "Zero");
     assert_eq!(
         name("a.rs", "    /// A. Deviation: b.\n    pub limit_ms: Option<i64>,\n"),
@@ -216,8 +216,8 @@ fn deviation_notes_rows_and_tests_are_parsed() {
     );
     assert_eq!(name("a/b.rs", "//! Deviation: a.\nmod x;\n"), "b");
     assert_eq!(name("a/mod.rs", "//! Deviation: a.\nmod x;\n"), "a");
-    let text = "pub fn outer() {\n    let fnord = 1;\n    // Deviation: a.\n    if x {}\n}\nfn next() {}\n";
-    assert_eq!(name("a.rs", text), "outer");
+    let contents = "pub fn outer() {\n    let fnord = 1;\n    // Deviation: a.\n    if x {}\n}\nfn next() {}\n";
+    assert_eq!(name("a.rs", contents), "outer");
     let page = "### `a`: b\n| Kafka | here | why | where | test |\n| --- |\n| b | `c` | | `D::e`, `f` | `g` |";
     let [row] = &rows(page)[..] else { panic!("one row") };
     assert_eq!((row.module, row.why, &row.items[..], row.tests), ("a", "", &["e", "f"][..], "`g`"));

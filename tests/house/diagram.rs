@@ -16,7 +16,7 @@ const CHAR_WIDTH: f64 = 5.9;
 struct Arrow<'a> {
     from: f64,
     to: f64,
-    why: &'a str,
+    label: &'a str,
     lane: usize,
 }
 
@@ -40,10 +40,10 @@ pub(crate) fn draw(
     };
     let mut above = Vec::new();
     let mut below = Vec::new();
-    for &(from, to, why) in transitions {
+    for &(from, to, label) in transitions {
         let (from, to) = (position(from), position(to));
         assert_ne!(from, to, "{title}: a transition to the same state cannot be drawn");
-        if from < to { above.push((from, to, why)) } else { below.push((from, to, why)) }
+        if from < to { above.push((from, to, label)) } else { below.push((from, to, label)) }
     }
     let (above, below) = (lay_out(&above), lay_out(&below));
     let height = |arrows: &[Arrow<'_>]| {
@@ -59,7 +59,7 @@ pub(crate) fn draw(
          viewBox=\"0 0 {width:.0} {full:.0}\" width=\"{width:.0}\" \
          style=\"max-width:100%;height:auto;font:11.5px sans-serif\" fill=\"currentColor\" stroke=\"none\">\n"
     );
-    let sentences = transitions.iter().map(|(from, to, why)| format!("{from} to {to}: {why}."));
+    let sentences = transitions.iter().map(|(from, to, label)| format!("{from} to {to}: {label}."));
     let sentences = sentences.collect::<Vec<_>>().join(" ");
     writeln!(svg, "<title id=\"{id}-title\">{title}</title>").unwrap();
     writeln!(svg, "<desc id=\"{id}-text\">{sentences} {note}</desc>").unwrap();
@@ -94,9 +94,9 @@ pub(crate) fn draw(
                 arrow.from,
                 arrow.to,
                 edge + direction * 1.5,
-                free_position(arrow, arrows),
+                label_position(arrow, arrows),
                 lane - 4.0,
-                arrow.why,
+                arrow.label,
             )
             .unwrap();
         }
@@ -125,8 +125,8 @@ fn lay_out<'a>(transitions: &[(usize, usize, &'a str)]) -> Vec<Arrow<'a>> {
     let mut arrows: Vec<Arrow<'a>> = Vec::new();
     let mut short_first = transitions.to_vec();
     short_first.sort_by_key(|(from, to, _)| from.abs_diff(*to));
-    for (from, to, why) in short_first {
-        let mut arrow = Arrow { from: end(from, to), to: end(to, from), why, lane: 0 };
+    for (from, to, label) in short_first {
+        let mut arrow = Arrow { from: end(from, to), to: end(to, from), label, lane: 0 };
         let is_taken = |arrow: &Arrow<'_>| {
             let (left, right) = arrow.ends();
             arrows.iter().any(|other| {
@@ -144,7 +144,7 @@ fn lay_out<'a>(transitions: &[(usize, usize, &'a str)]) -> Vec<Arrow<'a>> {
 
 /// Returns the x coordinate of an arrow's label: the middle of the widest part of its lane that no
 /// other arrow crosses.
-fn free_position(arrow: &Arrow<'_>, arrows: &[Arrow<'_>]) -> f64 {
+fn label_position(arrow: &Arrow<'_>, arrows: &[Arrow<'_>]) -> f64 {
     let (left, right) = arrow.ends();
     let outer = arrows.iter().filter(|other| other.lane > arrow.lane);
     let mut stops: Vec<f64> = outer.flat_map(|other| [other.from, other.to]).collect();
@@ -153,6 +153,6 @@ fn free_position(arrow: &Arrow<'_>, arrows: &[Arrow<'_>]) -> f64 {
     stops.sort_by(f64::total_cmp);
     let stretches = stops.windows(2).map(|ends| (ends[1] - ends[0], ends[0].midpoint(ends[1])));
     let (width, middle) = stretches.max_by(|one, other| one.0.total_cmp(&other.0)).unwrap();
-    assert!(arrow.why.len() as f64 * CHAR_WIDTH < width, "no room for \"{}\"", arrow.why);
+    assert!(arrow.label.len() as f64 * CHAR_WIDTH < width, "no room for \"{}\"", arrow.label);
     middle
 }

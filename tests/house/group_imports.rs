@@ -8,12 +8,12 @@ use std::path::Path;
 type Imports = BTreeMap<String, BTreeSet<String>>;
 
 /// Returns the direct children of `group` that a file refers to. `path` is relative to `src/group`.
-fn imported(path: &Path, text: &str) -> BTreeSet<String> {
+fn imported(path: &Path, contents: &str) -> BTreeSet<String> {
     let module = path.with_extension("");
     let depth = module.components().count() - usize::from(module.ends_with("mod"));
     let prefixes = ["crate::group::".to_owned(), "super::".repeat(depth)];
     let mut names = BTreeSet::new();
-    for (_, line) in library_lines(text) {
+    for (_, line) in library_lines(contents) {
         for (at, prefix) in prefixes.iter().flat_map(|prefix| line.match_indices(prefix.as_str())) {
             let rest = &line[at + prefix.len()..];
             let end = rest.find(|c: char| !c.is_alphanumeric() && c != '_');
@@ -25,22 +25,22 @@ fn imported(path: &Path, text: &str) -> BTreeSet<String> {
 
 fn imports_of_group() -> Imports {
     let mut imports = Imports::new();
-    for (path, text) in source() {
+    for (path, contents) in source() {
         let Ok(path) = path.strip_prefix("group") else { continue };
-        let part = path.iter().next().unwrap().to_str().unwrap().trim_end_matches(".rs");
-        if part != "mod" && !path.ends_with("tests.rs") {
-            let others = imported(path, &text).into_iter().filter(|name| name != part);
-            imports.entry(part.to_owned()).or_default().extend(others);
+        let submodule = path.iter().next().unwrap().to_str().unwrap().trim_end_matches(".rs");
+        if submodule != "mod" && !path.ends_with("tests.rs") {
+            let others = imported(path, &contents).into_iter().filter(|name| name != submodule);
+            imports.entry(submodule.to_owned()).or_default().extend(others);
         }
     }
     imports
 }
 
 /// Returns the transitive imports of a submodule.
-fn transitive_imports<'a>(imports: &'a Imports, part: &'a str) -> BTreeSet<&'a str> {
-    let (mut reached, mut next) = (BTreeSet::new(), vec![part]);
-    while let Some(part) = next.pop() {
-        let names = imports.get(part).into_iter().flatten().map(String::as_str);
+fn transitive_imports<'a>(imports: &'a Imports, submodule: &'a str) -> BTreeSet<&'a str> {
+    let (mut reached, mut next) = (BTreeSet::new(), vec![submodule]);
+    while let Some(submodule) = next.pop() {
+        let names = imports.get(submodule).into_iter().flatten().map(String::as_str);
         next.extend(names.filter(|&name| reached.insert(name)));
     }
     reached
@@ -49,13 +49,13 @@ fn transitive_imports<'a>(imports: &'a Imports, part: &'a str) -> BTreeSet<&'a s
 #[test]
 fn group_submodules_have_no_import_cycle() {
     let imports = imports_of_group();
-    for (part, names) in &imports {
+    for (submodule, names) in &imports {
         // Importing a re-export of `group` would hide which submodule the name comes from.
         let hidden = names.iter().find(|name| !imports.contains_key(*name));
-        assert_eq!(hidden, None, "group::{part} must import this from its submodule");
+        assert_eq!(hidden, None, "group::{submodule} must import this from its submodule");
         assert!(
-            !transitive_imports(&imports, part).contains(part.as_str()),
-            "group::{part} imports itself"
+            !transitive_imports(&imports, submodule).contains(submodule.as_str()),
+            "group::{submodule} imports itself"
         );
     }
 }
@@ -65,11 +65,11 @@ fn shared_group_submodules_import_no_group_type() {
     let imports = imports_of_group();
     assert!(transitive_imports(&imports, "consumer").is_superset(&["modern", "runtime"].into()));
     assert!(transitive_imports(&imports, "offsets").contains("runtime"));
-    for part in ["runtime", "modern", "offsets", "assignor"] {
+    for submodule in ["runtime", "modern", "offsets", "assignor"] {
         for group_type in ["classic", "consumer", "streams"] {
             assert!(
-                !transitive_imports(&imports, part).contains(group_type),
-                "{part} imports {group_type}"
+                !transitive_imports(&imports, submodule).contains(group_type),
+                "{submodule} imports {group_type}"
             );
         }
     }
@@ -77,7 +77,7 @@ fn shared_group_submodules_import_no_group_type() {
 
 #[test]
 fn import_cycles_are_detected() {
-    let found = |path: &str, text| Vec::from_iter(imported(Path::new(path), text));
+    let found = |path: &str, contents| Vec::from_iter(imported(Path::new(path), contents));
     assert_eq!(found("a/b.rs", "use super::c::X;\nuse crate::group::d::Y;\n"), ["d"]);
     assert_eq!(found("a/b.rs", "fn f() -> super::super::c::X;\n// crate::group::d\n"), ["c"]);
     assert_eq!(found("a/mod.rs", "use super::c::X;\nuse crate::group_record::Y;\n"), ["c"]);

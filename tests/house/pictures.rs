@@ -26,15 +26,15 @@ fn assert_picture_is_current(name: &str, picture: &str) {
 /// Returns the contents of the only file under `directory` that contains `line`.
 fn file_with(directory: &str, line: &str) -> String {
     let files = super::files(&Path::new(env!("CARGO_MANIFEST_DIR")).join(directory));
-    let mut texts = files.into_iter().map(|(_, text)| text).filter(|text| text.contains(line));
-    let text = texts.next().unwrap_or_else(|| panic!("{directory} has no {line}"));
+    let mut texts = files.into_iter().map(|(_, contents)| contents).filter(|contents| contents.contains(line));
+    let contents = texts.next().unwrap_or_else(|| panic!("{directory} has no {line}"));
     assert!(texts.next().is_none(), "{directory} has several {line}");
-    text
+    contents
 }
 
 /// The stored topology epoch of a streams group.
 #[test]
-fn stored_epochs() {
+fn the_stored_epoch_diagram_is_current() {
     const NOTE: &str = "The plugin is only called while the record says Uncertain.";
     let epoch = TopologyEpoch::new(1).unwrap();
     let name = |stored| match stored {
@@ -70,7 +70,7 @@ fn stored_epochs() {
 
 /// The states of a replica, from the table of transitions that the simulation has to cover.
 #[test]
-fn epoch_states() {
+fn the_epoch_state_diagram_is_current() {
     const STATES: [&str; 6] =
         ["Unattached", "Prospective", "Candidate", "Leader", "Resigned", "Follower"];
     const NOTE: &str =
@@ -88,8 +88,8 @@ fn epoch_states() {
         ("Resigned", "Prospective", "only voter restarts"),
         ("Follower", "Prospective", "fetch time-out"),
     ];
-    let text = file_with("tests/simulation", "const CELLS:");
-    let table = text.split("const CELLS:").nth(1).unwrap().split("];").next().unwrap();
+    let contents = file_with("tests/simulation", "const CELLS:");
+    let table = contents.split("const CELLS:").nth(1).unwrap().split("];").next().unwrap();
     let cells = table.lines().filter_map(|line| {
         let cell = line.trim().strip_prefix("cell(")?.strip_suffix("),")?;
         let mut parts = cell.split(", ");
@@ -116,12 +116,12 @@ fn epoch_states() {
 
 /// The states of a partition in a fetch session, from the table in the docs of their enum.
 #[test]
-fn tracked_partitions() {
+fn the_tracked_partition_diagram_is_current() {
     const STATES: [&str; 4] = ["Clean", "CleanListed", "Due", "Marked"];
     const NOTE: &str = "In every state, a mark of the host makes a partition Marked.";
     const EVENTS: [&str; 4] = ["mark", "visit", "nothing left", "something left"];
-    let text = file_with("src/fetch", "enum TrackingState {");
-    let rows = text.lines().filter_map(|line| line.strip_prefix("/// | `"));
+    let contents = file_with("src/fetch", "enum TrackingState {");
+    let rows = contents.lines().filter_map(|line| line.strip_prefix("/// | `"));
     let mut transitions: Vec<Transition<'_>> = Vec::new();
     for row in rows {
         let cells: Vec<_> = row.split('|').map(|cell| cell.trim().trim_matches('`')).collect();

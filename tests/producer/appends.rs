@@ -10,11 +10,11 @@ use kafka_coordination::{ErrorCode, Timestamp};
 const ACCEPTED: AppendOutcome = AppendOutcome::Accepted;
 
 #[test]
-fn a_client_without_epoch_is_refused() {
-    let mut log = Log::unverified();
-    assert_eq!(log.client(&data(1, -1, 0, 0, 0)), AppendOutcome::Refused(ErrorCode::InvalidRecord));
+fn a_client_without_epoch_is_rejected() {
+    let mut log = Log::without_verification();
+    assert_eq!(log.append_from_client(&data(1, -1, 0, 0, 0)), AppendOutcome::Rejected(ErrorCode::InvalidRecord));
     assert_eq!(
-        log.replicated(&data(1, -1, 0, 0, 0)),
+        log.append_as_follower(&data(1, -1, 0, 0, 0)),
         ACCEPTED,
         "but a log that has it can be read"
     );
@@ -26,32 +26,32 @@ fn a_client_without_epoch_is_refused() {
 fn the_first_sequence_of_an_unknown_producer_is_checked_as_configured() {
     let strict = ProducerConfig::default().with_first_sequence(FirstSequence::ZeroInNewLog);
     let mut log = Log::new(strict.clone());
-    assert_eq!(log.client(&data(1, 0, 17, 21, 0)), OUT_OF_ORDER);
-    assert_eq!(log.replicated(&data(2, 0, 17, 21, 0)), ACCEPTED, "replication is not checked");
+    assert_eq!(log.append_from_client(&data(1, 0, 17, 21, 0)), OUT_OF_ORDER);
+    assert_eq!(log.append_as_follower(&data(2, 0, 17, 21, 0)), ACCEPTED, "replication is not checked");
 
     let mut log = Log::new(strict.clone());
-    assert_eq!(log.client(&data(1, 0, 0, 16, 0)), ACCEPTED);
-    assert_eq!(log.client(&data(1, 0, 17, 21, 17)), ACCEPTED);
+    assert_eq!(log.append_from_client(&data(1, 0, 0, 16, 0)), ACCEPTED);
+    assert_eq!(log.append_from_client(&data(1, 0, 17, 21, 17)), ACCEPTED);
 
     let mut log = Log::new(strict.clone());
     assert!(log.states.truncate_fully(40).is_empty());
-    assert_eq!(log.client(&data(1, 0, 17, 21, 40)), ACCEPTED, "emptied by deletion of records");
+    assert_eq!(log.append_from_client(&data(1, 0, 17, 21, 40)), ACCEPTED, "emptied by deletion of records");
 
     let mut log = Log::new(strict);
-    assert_eq!(log.client(&data(2, 0, 0, 4, 0)), ACCEPTED);
-    assert_eq!(log.client(&data(1, 0, 17, 21, 5)), ACCEPTED, "another producer wrote");
+    assert_eq!(log.append_from_client(&data(2, 0, 0, 4, 0)), ACCEPTED);
+    assert_eq!(log.append_from_client(&data(1, 0, 17, 21, 5)), ACCEPTED, "another producer wrote");
 
     let mut log = Log::new(ProducerConfig::default());
-    assert_eq!(log.client(&data(1, 0, 17, 21, 0)), ACCEPTED, "the default is as in Kafka");
+    assert_eq!(log.append_from_client(&data(1, 0, 17, 21, 0)), ACCEPTED, "the default is as in Kafka");
 
     let mut log = Log::new(ProducerConfig::default().with_first_sequence(FirstSequence::Zero));
     assert!(log.states.truncate_fully(40).is_empty());
-    assert_eq!(log.client(&data(1, 0, 17, 21, 40)), OUT_OF_ORDER);
+    assert_eq!(log.append_from_client(&data(1, 0, 17, 21, 40)), OUT_OF_ORDER);
 }
 
 #[test]
-fn invalid_batch_offsets_are_refused() {
-    let mut log = Log::bounded(2);
+fn invalid_batch_offsets_are_rejected() {
+    let mut log = Log::with_max_producers(2);
     for (base_offset, last_offset) in [
         (-1, 0),
         (5, 4),
@@ -67,19 +67,19 @@ fn invalid_batch_offsets_are_refused() {
                 let append_outcome = log.append(origin, None, &batch);
                 assert_eq!(
                     append_outcome,
-                    AppendOutcome::Refused(ErrorCode::InvalidRecord),
+                    AppendOutcome::Rejected(ErrorCode::InvalidRecord),
                     "{batch:?}"
                 );
             }
         }
     }
     let longest = ProducerBatch { last_offset: i64::from(i32::MAX), ..data(1, 0, 0, 0, 0) };
-    assert_eq!(log.client(&longest), ACCEPTED);
+    assert_eq!(log.append_from_client(&longest), ACCEPTED);
 }
 
 #[test]
 fn a_superseded_append_is_rejected() {
-    let mut log = Log::bounded(8);
+    let mut log = Log::with_max_producers(8);
     let now = Timestamp::from_millis(0);
     let mut first = log.states.begin(Origin::Client);
     let mut second = log.states.begin(Origin::Client);
@@ -97,10 +97,10 @@ fn a_superseded_append_is_rejected() {
 
 #[test]
 fn an_append_of_another_partition_is_rejected() {
-    let (mut one, mut other) = (Log::bounded(8), Log::bounded(8));
+    let (mut one, mut other) = (Log::with_max_producers(8), Log::with_max_producers(8));
     let now = Timestamp::from_millis(0);
-    assert_eq!(one.client(&data(1, 0, 0, 0, 0)), ACCEPTED);
-    assert_eq!(other.client(&data(2, 0, 0, 0, 0)), ACCEPTED);
+    assert_eq!(one.append_from_client(&data(1, 0, 0, 0, 0)), ACCEPTED);
+    assert_eq!(other.append_from_client(&data(2, 0, 0, 0, 0)), ACCEPTED);
     let mut append = one.states.begin(Origin::Client);
     assert_eq!(one.states.push(&mut append, &data(1, 0, 1, 1, 1)), Ok(ProducerVerdict::New));
     assert!(other.states.commit(append, now).is_err());
@@ -114,8 +114,8 @@ fn staged(log: &Log, append: &Append) -> Vec<(i64, ProducerEntry)> {
 /// A broker may store the staged entries together with the batches, before the commit.
 #[test]
 fn staged_entries_equal_the_state_after_the_commit() {
-    let mut log = Log::unverified();
-    assert_eq!(log.client(&data(1, 0, 0, 4, 0)), ACCEPTED);
+    let mut log = Log::without_verification();
+    assert_eq!(log.append_from_client(&data(1, 0, 0, 4, 0)), ACCEPTED);
     let now = Timestamp::from_millis(0);
     for batches in [
         vec![data(1, 0, 5, 9, 5)],
@@ -141,7 +141,7 @@ fn staged_entries_equal_the_state_after_the_commit() {
 
 #[test]
 fn an_append_that_borrows_the_state_commits_infallibly() {
-    let mut log = Log::unverified();
+    let mut log = Log::without_verification();
     let now = Timestamp::from_millis(0);
     let mut append = log.states.append(Origin::Client);
     assert_eq!(append.push(&data(1, 0, 0, 4, 0)), Ok(ProducerVerdict::New));

@@ -13,46 +13,46 @@ const CLIENT: Circumstances<'_> =
 
 #[test]
 fn a_standalone_entry_validates_and_applies_batches() {
-    let mut row = ProducerEntry::UNKNOWN;
+    let mut entry = ProducerEntry::UNKNOWN;
     let first = data(1, 0, 0, 4, 100);
-    assert_eq!(judge(&row, &first, &CLIENT), Ok(ProducerVerdict::New));
-    assert_eq!(row.apply(&first), TransactionChange::Unchanged);
+    assert_eq!(judge(&entry, &first, &CLIENT), Ok(ProducerVerdict::New));
+    assert_eq!(entry.apply(&first), TransactionChange::Unchanged);
 
     // Rebuild the entry as if from five columns of a table.
-    let mut row = ProducerEntry::new(
-        row.epoch(),
-        row.coordinator_epoch(),
-        row.last_timestamp(),
-        row.current_transaction(),
-        row.window().iter().collect(),
+    let mut entry = ProducerEntry::new(
+        entry.epoch(),
+        entry.coordinator_epoch(),
+        entry.last_timestamp(),
+        entry.current_transaction(),
+        entry.window().iter().collect(),
     );
-    let again = judge(&row, &data(1, 0, 0, 4, 105), &CLIENT);
-    assert!(matches!(again, Ok(ProducerVerdict::Duplicate(known)) if known.first_offset() == 100));
-    let gap = judge(&row, &data(1, 0, 6, 6, 105), &CLIENT);
+    let retry = judge(&entry, &data(1, 0, 0, 4, 105), &CLIENT);
+    assert!(matches!(retry, Ok(ProducerVerdict::Duplicate(known)) if known.first_offset() == 100));
+    let gap = judge(&entry, &data(1, 0, 6, 6, 105), &CLIENT);
     let error =
         ProducerAppendError::OutOfOrder { producer_id: 1, base_sequence: 6, last_sequence: 4 };
     assert_eq!(gap, Err(error));
 
     let next = transactional(data(1, 0, 5, 5, 105));
-    assert_eq!(judge(&row, &next, &CLIENT), Ok(ProducerVerdict::New));
-    assert_eq!(row.apply(&next), TransactionChange::Started);
+    assert_eq!(judge(&entry, &next, &CLIENT), Ok(ProducerVerdict::New));
+    assert_eq!(entry.apply(&next), TransactionChange::Started);
     let end = marker(1, 1, MarkerKind::Abort, 3, 106);
     let version = Some(TransactionVersion::V2);
     let coordinator =
         Circumstances { origin: Origin::Coordinator, transaction_version: version, ..CLIENT };
-    assert_eq!(judge(&row, &end, &coordinator), Ok(ProducerVerdict::New));
+    assert_eq!(judge(&entry, &end, &coordinator), Ok(ProducerVerdict::New));
     let completed = CompletedTransaction {
         producer_id: 1,
         first_offset: 105,
         last_offset: 106,
         is_aborted: true,
     };
-    assert_eq!(row.apply(&end), TransactionChange::Completed(completed));
-    assert_eq!((row.epoch(), row.window().len()), (1, 0));
+    assert_eq!(entry.apply(&end), TransactionChange::Completed(completed));
+    assert_eq!((entry.epoch(), entry.window().len()), (1, 0));
 }
 
 /// An entry with every field in use.
-fn full() -> ProducerEntry {
+fn populated_entry() -> ProducerEntry {
     let batch = |last_sequence, last_offset, offset_delta, timestamp| CachedBatch {
         last_sequence,
         last_offset,
@@ -72,20 +72,20 @@ fn full() -> ProducerEntry {
 
 /// These bytes must not change: a release has to read what earlier releases wrote.
 #[test]
-fn the_bytes_of_an_entry_stay_readable() {
+fn the_encoding_of_an_entry_is_stable() {
     const FULL: &str = "010e06c8a1abfef96294c8afa0250a1280c8afa025ecffffff0fc701120000f40300e00d00ab02fe\
         ffffff0ff6a9d0dfcaffffffff0115b8ded481869dffffff0100ffffffffffffffffff0100feffff\
         ffffffffffff01";
     let byte = |at| u8::from_str_radix(&FULL[at..at + 2], 16).unwrap();
     let bytes: Vec<_> = (0..FULL.len()).step_by(2).map(byte).collect();
-    assert_eq!(full().to_bytes(), bytes);
+    assert_eq!(populated_entry().to_bytes(), bytes);
     assert_eq!(ProducerEntry::UNKNOWN.to_bytes(), [1, 1, 1, 1, 1, 0]);
 }
 
 #[test]
-fn an_entry_round_trips_and_other_bytes_are_refused() {
-    let bytes = full().to_bytes();
-    assert_eq!(ProducerEntry::from_bytes(&bytes), Ok(full()));
+fn an_entry_round_trips_and_malformed_bytes_are_rejected() {
+    let bytes = populated_entry().to_bytes();
+    assert_eq!(ProducerEntry::from_bytes(&bytes), Ok(populated_entry()));
     for length in 0..bytes.len() {
         let cut = ProducerEntry::from_bytes(&bytes[..length]);
         assert!(matches!(cut, Err(ProducerEntryError::Truncated { .. })), "{length}: {cut:?}");

@@ -1,6 +1,6 @@
 //! Expiration and eviction of producers.
 
-use crate::log::{AppendOutcome, Log, data, marker, timed, transactional};
+use crate::log::{AppendOutcome, Log, data, marker, with_timestamp, transactional};
 use core::time::Duration;
 use kafka_coordination::producer::{
     ExpiryTime, MarkerKind, Origin, ProducerAppendError, ProducerConfig, ProducerVerdict,
@@ -16,21 +16,21 @@ fn expiring_after(expiration_ms: i32) -> ProducerConfig {
 
 #[test]
 fn at_the_limit_the_producers_that_expire_first_are_evicted() {
-    let mut log = Log::bounded(32);
+    let mut log = Log::with_max_producers(32);
     for producer in 0..32 {
         let timestamp = 1_000 - producer;
-        assert_eq!(log.client(&timed(data(producer, 0, 0, 0, producer), timestamp)), ACCEPTED);
+        assert_eq!(log.append_from_client(&with_timestamp(data(producer, 0, 0, 0, producer), timestamp)), ACCEPTED);
     }
-    assert_eq!(log.client(&timed(data(100, 0, 0, 0, 40), 0)), ACCEPTED);
+    assert_eq!(log.append_from_client(&with_timestamp(data(100, 0, 0, 0, 40), 0)), ACCEPTED);
     let expected: Vec<_> = (0..30).chain([100]).collect();
     assert_eq!(log.ids(), expected, "one in sixteen of 32: the two with the oldest timestamps");
 }
 
 #[test]
 fn with_equal_timestamps_the_lower_producer_ids_are_evicted() {
-    let mut log = Log::bounded(4);
+    let mut log = Log::with_max_producers(4);
     for producer in [3, 1, 2, 4, 5, 6] {
-        assert_eq!(log.client(&data(producer, 0, 0, 0, producer * 10)), ACCEPTED, "{producer}");
+        assert_eq!(log.append_from_client(&data(producer, 0, 0, 0, producer * 10)), ACCEPTED, "{producer}");
         log.states.set_map_end_offset(0);
     }
     assert_eq!(log.ids(), [3, 4, 5, 6]);
@@ -38,27 +38,27 @@ fn with_equal_timestamps_the_lower_producer_ids_are_evicted() {
 
 #[test]
 fn a_producer_with_an_open_transaction_is_never_evicted() {
-    let mut log = Log::bounded(2);
-    assert_eq!(log.client(&transactional(data(1, 0, 0, 0, 0))), ACCEPTED);
-    assert_eq!(log.client(&data(2, 0, 0, 0, 1)), ACCEPTED);
-    assert_eq!(log.client(&transactional(data(3, 0, 0, 0, 2))), ACCEPTED);
+    let mut log = Log::with_max_producers(2);
+    assert_eq!(log.append_from_client(&transactional(data(1, 0, 0, 0, 0))), ACCEPTED);
+    assert_eq!(log.append_from_client(&data(2, 0, 0, 0, 1)), ACCEPTED);
+    assert_eq!(log.append_from_client(&transactional(data(3, 0, 0, 0, 2))), ACCEPTED);
     assert_eq!(log.ids(), [1, 3]);
-    let refused = AppendOutcome::Refused(ErrorCode::NotEnoughReplicas);
-    assert_eq!(log.client(&data(4, 0, 0, 0, 3)), refused);
-    assert_eq!(log.replicated(&data(4, 0, 0, 0, 3)), ACCEPTED, "replication ignores the limit");
+    let rejected = AppendOutcome::Rejected(ErrorCode::NotEnoughReplicas);
+    assert_eq!(log.append_from_client(&data(4, 0, 0, 0, 3)), rejected);
+    assert_eq!(log.append_as_follower(&data(4, 0, 0, 0, 3)), ACCEPTED, "replication ignores the limit");
     assert_eq!(log.ids(), [1, 3, 4]);
     let end = marker(1, 0, MarkerKind::Commit, 0, 4);
     assert_eq!(log.marker(TransactionVersion::V0, &end), ACCEPTED);
     log.confirm();
-    assert_eq!(log.client(&data(5, 0, 0, 0, 5)), ACCEPTED);
+    assert_eq!(log.append_from_client(&data(5, 0, 0, 0, 5)), ACCEPTED);
     assert_eq!(log.ids(), [3, 5], "1 and 4 are evicted");
 }
 
 #[test]
 fn an_append_of_several_batches_respects_the_producer_limit() {
-    let mut log = Log::bounded(2);
-    assert_eq!(log.client(&data(1, 0, 0, 0, 0)), ACCEPTED);
-    assert_eq!(log.client(&data(2, 0, 0, 0, 1)), ACCEPTED);
+    let mut log = Log::with_max_producers(2);
+    assert_eq!(log.append_from_client(&data(1, 0, 0, 0, 0)), ACCEPTED);
+    assert_eq!(log.append_from_client(&data(2, 0, 0, 0, 1)), ACCEPTED);
     let append = log.states.begin(Origin::Coordinator);
     let mut append = append.with_transaction_version(TransactionVersion::V0);
     let start = |producer, offset| transactional(data(producer, 0, 1, 1, offset));
@@ -74,7 +74,7 @@ fn an_append_of_several_batches_respects_the_producer_limit() {
 }
 
 #[test]
-fn a_limit_of_zero_is_refused() {
+fn a_producer_limit_of_zero_and_negative_timeouts_are_rejected() {
     assert!(ProducerConfig::default().with_producers_max(0).is_err());
     assert!(ProducerConfig::default().with_expiration_ms(-1).is_err());
     assert!(ProducerConfig::default().with_transaction_timeout_max_ms(-1).is_err());
@@ -88,12 +88,12 @@ fn expiration_uses_the_record_timestamp_or_the_append_time() {
     {
         let mut log = Log::new(expiring_after(1000));
         log.now = 50_000;
-        assert_eq!(log.client(&timed(data(1, 0, 0, 0, 0), timestamp)), ACCEPTED);
+        assert_eq!(log.append_from_client(&with_timestamp(data(1, 0, 0, 0, 0), timestamp)), ACCEPTED);
         assert_eq!(log.expire(50_000) == 0, is_kept, "timestamp {timestamp}");
 
         let mut log = Log::new(expiring_after(1000).with_expiry_time(ExpiryTime::Append));
         log.now = 50_000;
-        assert_eq!(log.client(&timed(data(1, 0, 0, 0, 0), timestamp)), ACCEPTED);
+        assert_eq!(log.append_from_client(&with_timestamp(data(1, 0, 0, 0, 0), timestamp)), ACCEPTED);
         assert_eq!(log.expire(50_999), 0, "timestamp {timestamp}");
         assert_eq!(log.expire(51_000), 1, "timestamp {timestamp}");
     }
@@ -105,15 +105,15 @@ fn producers_may_be_kept_for_longer_than_kafkas_config_allows() {
     let days = |days: u64| Duration::from_secs(days * 86_400);
     for (expiration, last) in [(days(60), 60 * DAY), (Duration::ZERO, 0)] {
         let mut log = Log::new(ProducerConfig::default().with_expiration(expiration));
-        assert_eq!(log.client(&data(1, 0, 0, 0, 0)), ACCEPTED);
+        assert_eq!(log.append_from_client(&data(1, 0, 0, 0, 0)), ACCEPTED);
         assert_eq!((log.expire(last - 1), log.expire(last)), (0, 1), "{expiration:?}");
     }
     let mut log = Log::new(ProducerConfig::default().with_expiration(Duration::MAX));
-    assert_eq!(log.client(&data(1, 0, 0, 0, 0)), ACCEPTED);
+    assert_eq!(log.append_from_client(&data(1, 0, 0, 0, 0)), ACCEPTED);
     assert_eq!(log.expire(i64::MAX - 1), 0);
 }
 
-fn forgotten(log: &mut Log) -> Vec<i64> {
+fn removed_ids(log: &mut Log) -> Vec<i64> {
     let mut ids: Vec<_> = core::iter::from_fn(|| log.states.next_forgotten()).collect();
     ids.sort_unstable();
     ids
@@ -124,27 +124,27 @@ fn removed_producers_are_reported_whatever_removed_them() {
     let config = expiring_after(1_000).with_producers_max(3).unwrap().with_forgotten_named(true);
     let mut log = Log::new(config);
     for producer in 0..3 {
-        let batch = timed(data(producer, 0, 0, 0, producer), producer);
-        assert_eq!(log.client(&batch), ACCEPTED);
+        let batch = with_timestamp(data(producer, 0, 0, 0, producer), producer);
+        assert_eq!(log.append_from_client(&batch), ACCEPTED);
     }
-    assert!(forgotten(&mut log).is_empty());
-    assert_eq!(log.client(&timed(data(3, 0, 0, 0, 3), 3)), ACCEPTED);
-    assert_eq!(forgotten(&mut log), [0], "evicted at the limit");
+    assert!(removed_ids(&mut log).is_empty());
+    assert_eq!(log.append_from_client(&with_timestamp(data(3, 0, 0, 0, 3), 3)), ACCEPTED);
+    assert_eq!(removed_ids(&mut log), [0], "evicted at the limit");
     assert_eq!(log.expire(1_001), 1);
     assert_eq!(log.expire(1_002), 1);
-    assert_eq!(log.client(&timed(data(1, 0, 5, 5, 4), 5_000)), ACCEPTED);
-    assert_eq!(forgotten(&mut log), [2], "expired; 1 has written since");
+    assert_eq!(log.append_from_client(&with_timestamp(data(1, 0, 5, 5, 4), 5_000)), ACCEPTED);
+    assert_eq!(removed_ids(&mut log), [2], "expired; 1 has written since");
 
     let known = SnapshotEntry::new(3, log.states.producer(3).unwrap());
     let overdue = SnapshotEntry { producer_id: 8, ..known };
     let fresh = SnapshotEntry { producer_id: 3, timestamp: 5_000, ..known };
     let now = Timestamp::from_millis(5_000);
     assert_eq!(log.states.load_snapshot(5, [fresh, overdue], now), Ok(1));
-    assert_eq!(forgotten(&mut log), [1, 8], "a snapshot without 1, and with 8 too old");
+    assert_eq!(removed_ids(&mut log), [1, 8], "a snapshot without 1, and with 8 too old");
     assert!(log.states.truncate_fully(0).is_empty());
-    assert_eq!(forgotten(&mut log), [3], "truncation");
+    assert_eq!(removed_ids(&mut log), [3], "truncation");
 
     let mut log = Log::new(expiring_after(0));
-    assert_eq!(log.client(&data(1, 0, 0, 0, 0)), ACCEPTED);
-    assert_eq!((log.expire(0), forgotten(&mut log)), (1, vec![]), "not reported by default");
+    assert_eq!(log.append_from_client(&data(1, 0, 0, 0, 0)), ACCEPTED);
+    assert_eq!((log.expire(0), removed_ids(&mut log)), (1, vec![]), "not reported by default");
 }

@@ -10,15 +10,15 @@ use kafka_coordination::producer::{
 };
 
 /// A state with every field in use.
-fn full() -> ExportedProducers {
+fn populated_state() -> ExportedProducers {
     let mut log = Log::new(ProducerConfig::default().with_verification(Verify::Off));
-    assert_eq!(log.client(&transactional(data(1, 0, 0, 4, 0))), AppendOutcome::Accepted);
-    assert_eq!(log.client(&transactional(data(2, 0, 0, 4, 5))), AppendOutcome::Accepted);
-    assert_eq!(log.client(&transactional(data(3, 0, 0, 4, 10))), AppendOutcome::Accepted);
+    assert_eq!(log.append_from_client(&transactional(data(1, 0, 0, 4, 0))), AppendOutcome::Accepted);
+    assert_eq!(log.append_from_client(&transactional(data(2, 0, 0, 4, 5))), AppendOutcome::Accepted);
+    assert_eq!(log.append_from_client(&transactional(data(3, 0, 0, 4, 10))), AppendOutcome::Accepted);
     let end = |producer, offset| marker(producer, 0, MarkerKind::Abort, 0, offset);
-    assert_eq!(log.replicated(&end(2, 15)), AppendOutcome::Accepted);
+    assert_eq!(log.append_as_follower(&end(2, 15)), AppendOutcome::Accepted);
     log.confirm();
-    assert_eq!(log.replicated(&end(3, 16)), AppendOutcome::Accepted);
+    assert_eq!(log.append_as_follower(&end(3, 16)), AppendOutcome::Accepted);
     log.verify(7, 0, 0, EpochBump::Supported);
     log.states.snapshot_written(12);
     log.states.export()
@@ -30,7 +30,7 @@ fn import(state: &ExportedProducers) -> Result<ProducerStates, ProducerStateErro
 
 #[test]
 fn a_valid_state_is_imported() {
-    let state = full();
+    let state = populated_state();
     let mut states = import(&state).unwrap();
     assert_eq!(states.export(), state);
     assert_eq!((states.map_end_offset(), states.snapshot_due()), (16, None));
@@ -41,33 +41,33 @@ fn a_valid_state_is_imported() {
 }
 
 #[test]
-fn a_broken_state_is_not_imported() {
-    let refused = |change: fn(&mut ExportedProducers)| {
-        let mut state = full();
+fn an_inconsistent_state_is_not_imported() {
+    let import_error = |change: fn(&mut ExportedProducers)| {
+        let mut state = populated_state();
         change(&mut state);
         import(&state).unwrap_err()
     };
-    let twice = refused(|it| it.producers.push(it.producers[0]));
+    let twice = import_error(|it| it.producers.push(it.producers[0]));
     assert_eq!(twice, ProducerStateError::DuplicateProducer { producer_id: 1 });
-    let negative = refused(|it| it.producers[0].producer_id = -1);
+    let negative = import_error(|it| it.producers[0].producer_id = -1);
     assert_eq!(negative, ProducerStateError::Producer { producer_id: -1, epoch: 0 });
-    let lost = refused(|it| it.ongoing.truncate(1));
-    assert_eq!(lost, ProducerStateError::Transaction { producer_id: 3, first_offset: 10 });
-    let unowned = refused(|it| it.unconfirmed.clear());
+    let not_ongoing = import_error(|it| it.ongoing.truncate(1));
+    assert_eq!(not_ongoing, ProducerStateError::Transaction { producer_id: 3, first_offset: 10 });
+    let unowned = import_error(|it| it.unconfirmed.clear());
     assert_eq!(unowned, ProducerStateError::Transaction { producer_id: 3, first_offset: 10 });
-    let anothers = refused(|it| it.ongoing[0].producer_id = 2);
-    assert_eq!(anothers, ProducerStateError::Transaction { producer_id: 1, first_offset: 0 });
-    let shared = refused(|it| it.unreplicated[0].first_offset = 0);
+    let wrong_producer = import_error(|it| it.ongoing[0].producer_id = 2);
+    assert_eq!(wrong_producer, ProducerStateError::Transaction { producer_id: 1, first_offset: 0 });
+    let shared = import_error(|it| it.unreplicated[0].first_offset = 0);
     assert_eq!(shared, ProducerStateError::Transaction { producer_id: 2, first_offset: 0 });
-    let nowhere = refused(|it| it.unreplicated[0].last_offset = -1);
-    assert_eq!(nowhere, ProducerStateError::Transaction { producer_id: 2, first_offset: 5 });
-    let future = refused(|it| it.next_guard = it.verifications[0].1.guard());
-    assert_eq!(future, ProducerStateError::Verification { producer_id: 7, guard: 1 });
-    let doubled = refused(|it| it.verifications.push(it.verifications[0]));
+    let negative_marker_offset = import_error(|it| it.unreplicated[0].last_offset = -1);
+    assert_eq!(negative_marker_offset, ProducerStateError::Transaction { producer_id: 2, first_offset: 5 });
+    let unissued_guard = import_error(|it| it.next_guard = it.verifications[0].1.guard());
+    assert_eq!(unissued_guard, ProducerStateError::Verification { producer_id: 7, guard: 1 });
+    let doubled = import_error(|it| it.verifications.push(it.verifications[0]));
     assert_eq!(doubled, ProducerStateError::Verification { producer_id: 7, guard: 1 });
-    let below = refused(|it| it.snapshots.push(-4));
-    assert_eq!(below, ProducerStateError::Offset { offset: -4 });
-    let too_long = refused(|it| {
+    let negative_snapshot = import_error(|it| it.snapshots.push(-4));
+    assert_eq!(negative_snapshot, ProducerStateError::Offset { offset: -4 });
+    let too_long = import_error(|it| {
         let entry = it.producers[0].entry;
         let newest = entry.window().newest().unwrap();
         let window = [CachedBatch { offset_delta: 5, ..newest }].into_iter().collect();
@@ -75,7 +75,7 @@ fn a_broken_state_is_not_imported() {
         it.producers[0].entry = ProducerEntry::new(0, -1, entry.last_timestamp(), open, window);
     });
     assert_eq!(too_long, ProducerStateError::Batch { producer_id: 1, last_offset: 4 });
-    let early = refused(|it| {
+    let early = import_error(|it| {
         it.unconfirmed.clear();
         it.ongoing.pop();
     });
@@ -100,9 +100,9 @@ fn append_times_are_exported_and_imported() {
 /// A broker may store only the staged entry of each producer of an append, and no snapshots.
 #[test]
 fn a_state_is_rebuilt_from_stored_producer_entries() {
-    let mut log = Log::unverified();
-    assert_eq!(log.client(&data(2, 0, 0, 4, 0)), AppendOutcome::Accepted);
-    assert_eq!(log.client(&transactional(data(1, 0, 0, 4, 5))), AppendOutcome::Accepted);
+    let mut log = Log::without_verification();
+    assert_eq!(log.append_from_client(&data(2, 0, 0, 4, 0)), AppendOutcome::Accepted);
+    assert_eq!(log.append_from_client(&transactional(data(1, 0, 0, 4, 5))), AppendOutcome::Accepted);
     let stored: Vec<_> = log.states.producers().map(|(id, entry)| (id, *entry)).collect();
     let config = log.states.config().clone();
     let backwards = stored.iter().rev().copied();
@@ -119,8 +119,8 @@ fn a_state_is_rebuilt_from_stored_producer_entries() {
 
 #[cfg(feature = "serde")]
 #[test]
-fn a_stored_state_stays_readable() {
-    let mut state = full();
+fn the_serde_format_of_the_exported_state_is_stable() {
+    let mut state = populated_state();
     state.ongoing[0].position = Some(Position { segment_base_offset: 0, byte: 61 });
     crate::stored::assert_serde_format(&state, include_str!("exported.json"));
 }

@@ -14,13 +14,13 @@ pub(crate) enum AppendOutcome {
     Accepted,
     /// With the first and last offset of the original batch.
     Duplicate(i64, i64),
-    Refused(ErrorCode),
+    Rejected(ErrorCode),
 }
 
 pub(crate) const OUT_OF_ORDER: AppendOutcome =
-    AppendOutcome::Refused(ErrorCode::OutOfOrderSequenceNumber);
-pub(crate) const FENCED: AppendOutcome = AppendOutcome::Refused(ErrorCode::InvalidProducerEpoch);
-pub(crate) const INVALID_STATE: AppendOutcome = AppendOutcome::Refused(ErrorCode::InvalidTxnState);
+    AppendOutcome::Rejected(ErrorCode::OutOfOrderSequenceNumber);
+pub(crate) const FENCED: AppendOutcome = AppendOutcome::Rejected(ErrorCode::InvalidProducerEpoch);
+pub(crate) const INVALID_STATE: AppendOutcome = AppendOutcome::Rejected(ErrorCode::InvalidTxnState);
 
 pub(crate) struct Log {
     pub(crate) states: ProducerStates,
@@ -33,12 +33,12 @@ impl Log {
     }
 
     /// A log with transaction verification off.
-    pub(crate) fn unverified() -> Self {
+    pub(crate) fn without_verification() -> Self {
         Self::new(ProducerConfig::default().with_verification(Verify::Off))
     }
 
     /// Like `without_verification`, with a limit on the number of producers.
-    pub(crate) fn bounded(producers: u32) -> Self {
+    pub(crate) fn with_max_producers(producers: u32) -> Self {
         let config = ProducerConfig::default().with_verification(Verify::Off);
         Self::new(config.with_producers_max(producers).unwrap())
     }
@@ -71,18 +71,18 @@ impl Log {
             Ok(ProducerVerdict::Duplicate(known)) => {
                 AppendOutcome::Duplicate(known.first_offset(), known.last_offset)
             }
-            Err(error) => AppendOutcome::Refused(error.code()),
+            Err(error) => AppendOutcome::Rejected(error.code()),
         };
         drop(append);
         assert_eq!(before, self.states.export(), "{append_outcome:?} changes nothing");
         append_outcome
     }
 
-    pub(crate) fn client(&mut self, batch: &ProducerBatch) -> AppendOutcome {
+    pub(crate) fn append_from_client(&mut self, batch: &ProducerBatch) -> AppendOutcome {
         self.append(Origin::Client, None, batch)
     }
 
-    pub(crate) fn replicated(&mut self, batch: &ProducerBatch) -> AppendOutcome {
+    pub(crate) fn append_as_follower(&mut self, batch: &ProducerBatch) -> AppendOutcome {
         self.append(Origin::Replication, None, batch)
     }
 
@@ -160,7 +160,7 @@ pub(crate) fn transactional(batch: ProducerBatch) -> ProducerBatch {
 }
 
 /// Sets the max timestamp of a data batch.
-pub(crate) fn timed(batch: ProducerBatch, timestamp: i64) -> ProducerBatch {
+pub(crate) fn with_timestamp(batch: ProducerBatch, timestamp: i64) -> ProducerBatch {
     let Content::Data { base_sequence, is_transactional, .. } = batch.content else {
         panic!("no data: {batch:?}");
     };
@@ -190,7 +190,7 @@ pub(crate) fn marker(
 }
 
 /// A control batch whose marker record was removed by compaction.
-pub(crate) fn emptied(producer: i64, epoch: i16, offset: i64) -> ProducerBatch {
+pub(crate) fn emptied_marker(producer: i64, epoch: i16, offset: i64) -> ProducerBatch {
     let max_timestamp = Timestamp::from_millis(-1);
     let content = Content::EmptiedMarker { max_timestamp };
     ProducerBatch { content, ..data(producer, epoch, 0, 0, offset) }

@@ -7,7 +7,7 @@ use kafka_coordination::producer::{EpochBump, ProducerConfig, ProducerStats};
 fn stats_follow_producers_and_verifications() {
     let mut log = Log::new(ProducerConfig::default());
     assert_eq!(log.states.stats(), ProducerStats::default());
-    log.client(&data(1, 0, 0, 0, 0));
+    log.append_from_client(&data(1, 0, 0, 0, 0));
     log.verify(2, 0, 0, EpochBump::Supported);
     let stats = log.states.stats();
     assert_eq!((stats.producers, stats.verifications, stats.ongoing_transactions), (1, 1, 0));
@@ -27,9 +27,9 @@ fn an_expiration_of_zero_is_an_invalid_config() {
 #[test]
 fn refused_batches_and_expired_producers_are_logged() {
     let mut log = Log::new(ProducerConfig::default());
-    log.client(&data(1, 3, 0, 0, 0));
+    log.append_from_client(&data(1, 3, 0, 0, 0));
     let events = crate::events::events(|| {
-        log.client(&data(1, 2, 0, 0, 1));
+        log.append_from_client(&data(1, 2, 0, 0, 1));
         log.expire(i64::MAX);
     });
     assert!(

@@ -64,14 +64,14 @@ fn a_log_without_snapshots_is_replayed_and_its_last_snapshots_are_written() {
 }
 
 #[test]
-fn a_trusted_log_without_snapshots_is_not_replayed() {
+fn a_log_without_snapshots_is_not_replayed_if_missing_snapshots_are_trusted() {
     let mut states = with_snapshots(&[]);
     let steps = steps(&mut states, &[0, 10, 20], (0, 25), MissingSnapshots::Trust, &[]);
     assert_eq!(steps, [10, 20, 25].map(RebuildStep::Write));
 }
 
 #[test]
-fn a_trusted_log_with_a_snapshot_is_still_replayed() {
+fn a_log_with_a_snapshot_is_replayed_even_if_missing_snapshots_are_trusted() {
     let mut states = with_snapshots(&[10]);
     let steps = steps(&mut states, &[0, 10, 20], (0, 25), MissingSnapshots::Trust, &[10]);
     assert_eq!(steps[..2], [RebuildStep::Load(10), replay(10, 10, 20)]);
@@ -160,14 +160,14 @@ fn inconsistent_snapshots_are_not_loaded() {
         coordinator_epoch: -1,
         current_txn_first_offset: -1,
     };
-    let mut log = Log::unverified();
-    assert_eq!(log.client(&data(9, 0, 0, 0, 0)), ACCEPTED);
+    let mut log = Log::without_verification();
+    assert_eq!(log.append_from_client(&data(9, 0, 0, 0, 0)), ACCEPTED);
     let before = log.states.export();
     let mut load = |entries: &[SnapshotEntry]| {
         let now = Timestamp::from_millis(0);
-        let refused = log.states.load_snapshot(10, entries.iter().copied(), now);
+        let rejected = log.states.load_snapshot(10, entries.iter().copied(), now);
         assert_eq!(log.states.export(), before);
-        refused.unwrap_err()
+        rejected.unwrap_err()
     };
     assert_eq!(load(&[plain, plain]), ProducerLoadError::DuplicateProducer { producer_id: 1 });
     let open = SnapshotEntry { current_txn_first_offset: 5, ..plain };
@@ -223,11 +223,11 @@ fn malformed_snapshot_file_names_have_no_offset() {
 /// A snapshot must be able to store any value that a log can contain.
 #[test]
 fn a_marker_with_any_coordinator_epoch_can_be_saved_and_loaded() {
-    let mut log = Log::bounded(2);
-    assert_eq!(log.replicated(&marker(1, 0, MarkerKind::Abort, i32::MIN, 0)), ACCEPTED);
+    let mut log = Log::with_max_producers(2);
+    assert_eq!(log.append_as_follower(&marker(1, 0, MarkerKind::Abort, i32::MIN, 0)), ACCEPTED);
     let now = Timestamp::from_millis(0);
     let entries = snapshot_entries(&log.states);
-    let mut loaded = Log::bounded(2);
+    let mut loaded = Log::with_max_producers(2);
     assert_eq!(loaded.states.load_snapshot(1, entries, now), Ok(0));
     assert_eq!(loaded.states.producer(1), log.states.producer(1));
     let config = ProducerConfig::default();
@@ -236,7 +236,7 @@ fn a_marker_with_any_coordinator_epoch_can_be_saved_and_loaded() {
 
 #[test]
 fn extreme_snapshot_values_survive_an_export_and_import() {
-    let mut log = Log::bounded(2);
+    let mut log = Log::with_max_producers(2);
     let saved = SnapshotEntry {
         producer_id: 1,
         producer_epoch: -1,
@@ -261,7 +261,7 @@ fn a_longer_replay_caches_more_batches_for_duplicate_detection() {
     let mut log = Log::new(ProducerConfig::default());
     let mut snapshots = Vec::new();
     for number in 0..4 {
-        assert_eq!(log.client(&data(1, 0, number, number, i64::from(number))), ACCEPTED);
+        assert_eq!(log.append_from_client(&data(1, 0, number, number, i64::from(number))), ACCEPTED);
         snapshots.push(snapshot_entries(&log.states));
         log.states.snapshot_written(i64::from(number) + 1);
     }
@@ -281,7 +281,7 @@ fn a_longer_replay_caches_more_batches_for_duplicate_detection() {
         let mut log = Log { states, now: 0 };
         for number in offset..4 {
             let sequence = i32::try_from(number).unwrap();
-            assert_eq!(log.replicated(&data(1, 0, sequence, sequence, number)), ACCEPTED);
+            assert_eq!(log.append_as_follower(&data(1, 0, sequence, sequence, number)), ACCEPTED);
         }
         assert_eq!(log.offsets(1), known);
     }

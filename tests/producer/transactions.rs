@@ -1,6 +1,6 @@
 //! Transactions, where the crate deviates from Kafka.
 
-use crate::log::{AppendOutcome, FENCED, INVALID_STATE, Log, data, emptied, marker, transactional};
+use crate::log::{AppendOutcome, FENCED, INVALID_STATE, Log, data, emptied_marker, marker, transactional};
 use kafka_coordination::producer::{MarkerKind, Origin, ProducerVerdict, TransactionVersion};
 use kafka_coordination::{ErrorCode, Timestamp};
 
@@ -8,8 +8,8 @@ const ACCEPTED: AppendOutcome = AppendOutcome::Accepted;
 
 #[test]
 fn the_transaction_index_of_a_follower_does_not_hide_the_next_transaction() {
-    let mut log = Log::unverified();
-    assert_eq!(log.replicated(&transactional(data(1, 0, 0, 9, 0))), ACCEPTED);
+    let mut log = Log::without_verification();
+    assert_eq!(log.append_as_follower(&transactional(data(1, 0, 0, 9, 0))), ACCEPTED);
     let mut append = log.states.begin(Origin::Replication);
     for batch in [
         marker(1, 0, MarkerKind::Abort, 0, 10),
@@ -25,22 +25,22 @@ fn the_transaction_index_of_a_follower_does_not_hide_the_next_transaction() {
 
 #[test]
 fn an_emptied_marker_raises_the_epoch_and_never_lowers_it() {
-    let mut log = Log::unverified();
-    assert_eq!(log.replicated(&data(1, 0, 0, 0, 0)), ACCEPTED);
-    assert_eq!(log.replicated(&emptied(1, 1, 1)), ACCEPTED);
-    assert_eq!(log.client(&data(1, 0, 1, 1, 2)), FENCED);
-    assert_eq!(log.replicated(&emptied(1, 0, 2)), ACCEPTED);
+    let mut log = Log::without_verification();
+    assert_eq!(log.append_as_follower(&data(1, 0, 0, 0, 0)), ACCEPTED);
+    assert_eq!(log.append_as_follower(&emptied_marker(1, 1, 1)), ACCEPTED);
+    assert_eq!(log.append_from_client(&data(1, 0, 1, 1, 2)), FENCED);
+    assert_eq!(log.append_as_follower(&emptied_marker(1, 0, 2)), ACCEPTED);
     assert_eq!(log.states.producer(1).unwrap().epoch(), 1);
 
-    assert_eq!(log.replicated(&emptied(2, 4, 3)), ACCEPTED);
+    assert_eq!(log.append_as_follower(&emptied_marker(2, 4, 3)), ACCEPTED);
     assert_eq!(log.states.producer(2).unwrap().epoch(), 4);
-    assert_eq!(log.client(&data(2, 3, 0, 0, 4)), FENCED);
+    assert_eq!(log.append_from_client(&data(2, 3, 0, 0, 4)), FENCED);
 }
 
 #[test]
 fn a_later_epoch_does_not_join_an_open_transaction() {
-    let mut log = Log::unverified();
-    assert_eq!(log.client(&transactional(data(1, 0, 0, 0, 0))), ACCEPTED);
+    let mut log = Log::without_verification();
+    assert_eq!(log.append_from_client(&transactional(data(1, 0, 0, 0, 0))), ACCEPTED);
     let later = transactional(data(1, 1, 0, 0, 1));
     for origin in [Origin::Client, Origin::Coordinator, Origin::RaftLeader] {
         assert_eq!(log.append(origin, None, &later), INVALID_STATE);
@@ -51,9 +51,9 @@ fn a_later_epoch_does_not_join_an_open_transaction() {
         ACCEPTED,
         "which Kafka would have to refuse"
     );
-    assert_eq!(log.replicated(&transactional(data(1, 1, 0, 0, 2))), ACCEPTED);
+    assert_eq!(log.append_as_follower(&transactional(data(1, 1, 0, 0, 2))), ACCEPTED);
     assert_eq!(
-        log.replicated(&transactional(data(1, 2, 0, 0, 3))),
+        log.append_as_follower(&transactional(data(1, 2, 0, 0, 3))),
         ACCEPTED,
         "replicated batches are not validated"
     );
@@ -61,16 +61,16 @@ fn a_later_epoch_does_not_join_an_open_transaction() {
 
 #[test]
 fn a_log_with_plain_data_within_a_transaction_can_be_read() {
-    let mut log = Log::unverified();
-    assert_eq!(log.replicated(&transactional(data(1, 0, 0, 0, 0))), ACCEPTED);
-    assert_eq!(log.replicated(&data(1, 0, 1, 1, 1)), ACCEPTED);
+    let mut log = Log::without_verification();
+    assert_eq!(log.append_as_follower(&transactional(data(1, 0, 0, 0, 0))), ACCEPTED);
+    assert_eq!(log.append_as_follower(&data(1, 0, 1, 1, 1)), ACCEPTED);
     assert_eq!(log.states.first_undecided_offset(), Some(0));
 }
 
 #[test]
-fn a_transaction_does_not_start_where_another_does() {
-    let mut log = Log::bounded(4);
-    assert_eq!(log.replicated(&transactional(data(1, 0, 0, 0, 7))), ACCEPTED);
+fn two_transactions_cannot_have_the_same_first_offset() {
+    let mut log = Log::with_max_producers(4);
+    assert_eq!(log.append_as_follower(&transactional(data(1, 0, 0, 0, 7))), ACCEPTED);
     let same = transactional(data(2, 0, 0, 0, 7));
-    assert_eq!(log.replicated(&same), AppendOutcome::Refused(ErrorCode::UnknownServerError));
+    assert_eq!(log.append_as_follower(&same), AppendOutcome::Rejected(ErrorCode::UnknownServerError));
 }

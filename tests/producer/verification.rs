@@ -60,16 +60,16 @@ fn a_dropped_append_keeps_its_verification() {
 }
 
 #[test]
-fn pending_verifications_are_bounded_too() {
-    let mut log = Log::bounded(2);
+fn the_producer_limit_also_bounds_pending_verifications() {
+    let mut log = Log::with_max_producers(2);
     let now = Timestamp::from_millis(0);
     let bump = EpochBump::Unsupported;
     for producer in [1, 2] {
         assert!(log.states.start_verification(producer, 0, 0, bump, now).is_ok());
     }
-    let refused = log.states.start_verification(3, 0, 0, bump, now).unwrap_err();
-    assert_eq!(refused, VerificationError::TooMany { max: 2 });
-    assert_eq!(refused.code(), ErrorCode::NotEnoughReplicas);
+    let rejected = log.states.start_verification(3, 0, 0, bump, now).unwrap_err();
+    assert_eq!(rejected, VerificationError::TooMany { max: 2 });
+    assert_eq!(rejected.code(), ErrorCode::NotEnoughReplicas);
     assert!(log.states.start_verification(2, 0, 0, bump, now).is_ok());
     log.states.clear_verifications();
     assert!(log.states.start_verification(3, 0, 0, bump, now).is_ok());

@@ -37,7 +37,7 @@ fn read(plan: FetchPlan<'_>) -> usize {
 fn round(
     session: &mut FetcherSession,
     requested_partitions: impl Iterator<Item = (&'static str, PartitionRequest)>,
-    answered: &[(&'static str, i32)],
+    response_partitions: &[(&'static str, i32)],
 ) -> usize {
     let mut builder = session.wish();
     for (topic, request) in requested_partitions {
@@ -50,7 +50,7 @@ fn round(
         session_id: 7,
         throttle_time_ms: 0,
     };
-    let topics = answered.iter().map(|(topic, partition)| AnsweredTopic {
+    let topics = response_partitions.iter().map(|(topic, partition)| AnsweredTopic {
         id: id(topic),
         name: "",
         partitions: [*partition],

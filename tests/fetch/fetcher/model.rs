@@ -50,7 +50,7 @@ impl Model {
         for ((id, name, partition), params) in requested_partitions {
             let key = (name.clone(), *partition);
             match list.iter_mut().find(|(known, _)| *known == key) {
-                Some((_, want)) => *want = (*id, *params),
+                Some((_, data)) => *data = (*id, *params),
                 None => list.push((key, (*id, *params))),
             }
             names.entry(*id).or_insert_with(|| name.clone());
@@ -60,27 +60,27 @@ impl Model {
             plan.send = list.iter().map(sent).collect();
             self.partitions = list;
         } else {
-            let wanted =
-                |key: &NameKey| list.iter().find(|(known, _)| known == key).map(|(_, want)| *want);
+            let find_requested =
+                |key: &NameKey| list.iter().find(|(known, _)| known == key).map(|(_, data)| *data);
             let mut altered = Vec::new();
             let mut kept = Vec::new();
-            for (key, held) in &self.partitions {
-                let old = (held.0, key.0.clone(), key.1);
-                let Some(want) = wanted(key) else {
-                    plan.can_use_topic_ids &= held.0 != NO_ID;
+            for (key, cached) in &self.partitions {
+                let old = (cached.0, key.0.clone(), key.1);
+                let Some(data) = find_requested(key) else {
+                    plan.can_use_topic_ids &= cached.0 != NO_ID;
                     plan.forget.push(old);
                     continue;
                 };
-                if want.0 != held.0 && want.0 != NO_ID && held.0 != NO_ID {
+                if data.0 != cached.0 && data.0 != NO_ID && cached.0 != NO_ID {
                     plan.replace.push(old);
                 }
-                if want != *held {
-                    altered.push((key.clone(), want));
+                if data != *cached {
+                    altered.push((key.clone(), data));
                 }
-                kept.push((key.clone(), want));
+                kept.push((key.clone(), data));
             }
-            let is_held = |key: &NameKey| self.partitions.iter().any(|(held, _)| held == key);
-            let added: Vec<_> = list.iter().filter(|(key, _)| !is_held(key)).cloned().collect();
+            let is_cached = |key: &NameKey| self.partitions.iter().any(|(cached, _)| cached == key);
+            let added: Vec<_> = list.iter().filter(|(key, _)| !is_cached(key)).cloned().collect();
             plan.send = added.iter().chain(&altered).map(sent).collect();
             kept.extend(added);
             self.partitions = kept;
@@ -114,12 +114,12 @@ impl Model {
             let keys = partitions.iter().filter_map(|partition| Some((name?.clone(), *partition)));
             decoded.extend(keys);
         }
-        let held: BTreeSet<_> = self.partitions.iter().map(|(key, _)| key.clone()).collect();
-        let has_extra = has_extra_ids || !decoded.is_subset(&held);
+        let cached: BTreeSet<_> = self.partitions.iter().map(|(key, _)| key.clone()).collect();
+        let has_extra = has_extra_ids || !decoded.is_subset(&cached);
         let (is_processable, next) = if self.next.is_full() {
             if decoded.is_empty() && throttle_time_ms > 0 {
                 (false, metadata(0, 0))
-            } else if has_extra || decoded != held {
+            } else if has_extra || decoded != cached {
                 let id = if self.leaked_session == LeakedSession::Close { session_id } else { 0 };
                 (false, metadata(id, 0))
             } else {

@@ -24,7 +24,7 @@ enum Operation {
         dropped: usize,
     },
     /// Fills a request builder and drops it.
-    Abandon(Vec<(Key, FetchParams)>),
+    DropBuilder(Vec<(Key, FetchParams)>),
     /// A response with exactly these topics.
     Respond {
         version: i16,
@@ -81,7 +81,7 @@ fn operations() -> impl Strategy<Value = Operation> {
         2 => topics().prop_map(Operation::BuildByTopic),
         6 => (0..8_usize, 0..8_usize, 0..12_usize)
             .prop_map(|(rotation, altered, dropped)| Operation::Repeat { rotation, altered, dropped }),
-        1 => requested_partitions().prop_map(Operation::Abandon),
+        1 => requested_partitions().prop_map(Operation::DropBuilder),
         2 => handle.prop_map(|(version, error, session_id, throttle, topics)| {
             Operation::Respond { version, error, session_id, throttle, topics }
         }),
@@ -118,7 +118,7 @@ impl Pair {
                 }
                 self.build(requested_partitions);
             }
-            Operation::Abandon(requested_partitions) => {
+            Operation::DropBuilder(requested_partitions) => {
                 let mut list = self.session.wish();
                 for ((id, name, partition), params) in requested_partitions {
                     list.add(id, &name, &PartitionRequest { partition, params });
@@ -195,12 +195,12 @@ impl Pair {
         topics: &[(TopicId, String, Vec<i32>)],
     ) {
         let head = ResponseHead { version, error, session_id, throttle_time_ms: throttle };
-        let answered = topics.iter().map(|(id, name, partitions)| AnsweredTopic {
+        let response_topics = topics.iter().map(|(id, name, partitions)| AnsweredTopic {
             id: *id,
             name,
             partitions: partitions.iter().copied(),
         });
-        let verdict = self.session.handle_response(head, answered);
+        let verdict = self.session.handle_response(head, response_topics);
         let expected = self.model.handle(version, error, session_id, throttle, topics);
         assert_eq!(verdict.is_processable(), expected, "{verdict:?}");
     }
@@ -209,10 +209,10 @@ impl Pair {
     fn compare(&self) {
         let (session, model) = (&self.session, &self.model);
         assert_eq!(session.next_metadata(), model.next);
-        let held = session
+        let cached = session
             .partitions()
-            .map(|held| ((held.topic.to_string(), held.partition), (held.id, held.params)));
-        assert_eq!(held.collect::<Vec<_>>(), model.partitions);
+            .map(|cached| ((cached.topic.to_string(), cached.partition), (cached.id, cached.params)));
+        assert_eq!(cached.collect::<Vec<_>>(), model.partitions);
         let names: Vec<_> = session.topic_names().collect();
         assert_eq!(names.len(), model.names.len());
         let names: BTreeMap<_, _> =
@@ -226,11 +226,11 @@ impl Pair {
         }
         for name in ["bar", "a-longer-name"] {
             for partition in 0..4 {
-                let held = model
+                let cached = model
                     .partitions
                     .iter()
                     .find(|((topic, index), _)| topic == name && *index == partition);
-                assert_eq!(session.params(name, partition), held.map(|(_, (_, params))| *params));
+                assert_eq!(session.params(name, partition), cached.map(|(_, (_, params))| *params));
             }
         }
     }

@@ -24,16 +24,16 @@ fn in_flight(is_incremental: bool) -> (FetcherSession, [Key; 2]) {
 }
 
 #[test]
-fn each_response_has_its_verdict_and_its_next_request() {
+fn each_response_determines_the_verdict_and_the_next_fetch_metadata() {
     let failed = |error| ResponseHead { error, session_id: 0, ..HEAD };
-    let (gone, stale) = (ErrorCode::FetchSessionIdNotFound, ErrorCode::InvalidFetchSessionEpoch);
+    let (not_found, stale) = (ErrorCode::FetchSessionIdNotFound, ErrorCode::InvalidFetchSessionEpoch);
     let without_session = ResponseHead { session_id: 0, ..HEAD };
     let throttled = ResponseHead { throttle_time_ms: 9, ..without_session };
     // Whether the request was incremental, the response, its partition count, the verdict, and the
     // metadata of the next request.
     for (is_incremental, head, partition_count, verdict, next) in [
-        (false, failed(gone), 0, ResponseVerdict::Failed(gone), FetchMetadata::INITIAL),
-        (true, failed(gone), 0, ResponseVerdict::Failed(gone), FetchMetadata::INITIAL),
+        (false, failed(not_found), 0, ResponseVerdict::Failed(not_found), FetchMetadata::INITIAL),
+        (true, failed(not_found), 0, ResponseVerdict::Failed(not_found), FetchMetadata::INITIAL),
         (true, failed(stale), 0, ResponseVerdict::Failed(stale), metadata(5, 0)),
         (false, throttled, 0, ResponseVerdict::Throttled, FetchMetadata::INITIAL),
         (false, without_session, 2, ResponseVerdict::Sessionless, FetchMetadata::INITIAL),
@@ -45,8 +45,8 @@ fn each_response_has_its_verdict_and_its_next_request() {
         let (mut session, all) = in_flight(is_incremental);
         assert_eq!(handle_head(&mut session, head, &all[..partition_count]), verdict);
         assert_eq!(session.next_metadata(), next, "{verdict:?}");
-        let is_refused = matches!(verdict, ResponseVerdict::Failed(_) | ResponseVerdict::Throttled);
-        assert_eq!(verdict.is_processable(), !is_refused);
+        let is_unusable = matches!(verdict, ResponseVerdict::Failed(_) | ResponseVerdict::Throttled);
+        assert_eq!(verdict.is_processable(), !is_unusable);
     }
 }
 

@@ -24,7 +24,7 @@ fn restore(
 }
 
 #[test]
-fn every_broken_invariant_has_its_error() {
+fn restoring_an_invalid_state_returns_the_error_of_the_violated_invariant() {
     let next = metadata(5, 3);
     let foo = || TopicName::from("foo");
     let epoch = |next| RestoreError::Epoch { next };

@@ -34,7 +34,7 @@ proptest! {
     ) {
         let names = ["a", "b"].map(TopicName::from);
         let (mut full, mut incremental) = (FetcherSession::new(1), FetcherSession::new(2));
-        let mut wanted = BTreeMap::new();
+        let mut requested = BTreeMap::new();
         for (edits, outcome) in rounds {
             let (mut removed, mut changed) = (Vec::new(), Vec::new());
             for (topic, partition, variant, offset) in edits {
@@ -48,16 +48,16 @@ proptest! {
                     changed.push(SessionPartition { id, topic, partition, params });
                 }
             }
-            wanted.retain(|_, it: &mut SessionPartition<'_>| {
+            requested.retain(|_, it: &mut SessionPartition<'_>| {
                 !removed.contains(&(TopicIdPartition::new(it.id, it.partition), it.topic))
             });
-            wanted.extend(changed.iter().map(|it| ((it.topic, it.partition), *it)));
+            requested.extend(changed.iter().map(|it| ((it.topic, it.partition), *it)));
             // An update must list a partition under only one topic id. As in a request builder, a
             // superseded id would stay known until the ids are collected again.
-            changed.retain(|it| wanted[&(it.topic, it.partition)].id == it.id);
+            changed.retain(|it| requested[&(it.topic, it.partition)].id == it.id);
 
             let mut builder = full.wish();
-            for it in wanted.values() {
+            for it in requested.values() {
                 let request = PartitionRequest { partition: it.partition, params: it.params };
                 builder.add(it.id, it.topic, &request);
             }
@@ -68,7 +68,7 @@ proptest! {
                 let error =
                     if outcome == 0 { ErrorCode::InvalidFetchSessionEpoch } else { ErrorCode::None };
                 let head = ResponseHead { version: 12, error, session_id: 5, throttle_time_ms: 0 };
-                let topics = wanted.values().map(|it| {
+                let topics = requested.values().map(|it| {
                     AnsweredTopic { id: it.id, name: it.topic, partitions: [it.partition] }
                 });
                 let verdict = session.handle_response(head, topics);

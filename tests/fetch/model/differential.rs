@@ -64,11 +64,11 @@ impl Differential {
 
     fn finish(&mut self, finished: &Finished, now: i64) -> TestCaseResult {
         let context = self.contexts.remove(&finished.context).unwrap();
-        let size = Model::response_size(&context, &finished.readings);
+        let size = Model::response_size(&context, &finished.read_results);
         prop_assert_eq!([size; 2], finished.sizes);
-        let offered = finished.answer.session_id;
-        let expected = self.model.finish(&context, &finished.readings, offered, now);
-        let actual = response_of(&finished.answer, finished.included.clone());
+        let offered = finished.response.session_id;
+        let expected = self.model.finish(&context, &finished.read_results, offered, now);
+        let actual = response_of(&finished.response, finished.included.clone());
         prop_assert_eq!(expected, actual);
         Ok(())
     }

@@ -3,10 +3,10 @@
 use crate::model::operation::{
     EpochPlan, KeyPlan, Operation, ReadsPlan, RequestPlan, SessionPlan, TimedOperation, VersionPlan,
 };
-use crate::model::reading::Reading;
+use crate::model::read_result::ReadResult;
 use crate::model::reference::Setup;
 use crate::model::request::{Key, Request};
-use crate::model::universe::{id, name};
+use crate::model::topic_set::{id, name};
 use kafka_coordination::fetch::{
     CacheConfig, CacheState, CacheStats, ChangeTracking, ContextKind, FetchAnswer, FetchCache,
     FetchContext, FetchMetadata, FetchParams, FetcherKind, PartitionRead, Profile, SessionState,
@@ -63,14 +63,14 @@ pub(crate) struct Finished {
     pub(crate) kind: ContextKind,
     pub(crate) version: i16,
     pub(crate) uses_topic_ids: bool,
-    pub(crate) readings: Vec<(Key, Reading)>,
+    pub(crate) read_results: Vec<(Key, ReadResult)>,
     pub(crate) included: Vec<bool>,
     /// The results of two calls of `response_size`, and whether they changed anything.
     pub(crate) sizes: [u64; 2],
     pub(crate) sizing_changed: bool,
     /// Whether `finish` kept the number, the order and the contents of the reads.
     pub(crate) reads_kept: bool,
-    pub(crate) answer: FetchAnswer,
+    pub(crate) response: FetchAnswer,
 }
 
 /// What a step did.
@@ -95,7 +95,7 @@ pub(crate) struct Step {
 }
 
 struct OpenContext {
-    number: usize,
+    context_id: usize,
     context: FetchContext,
     uses_topic_ids: bool,
     visited: Vec<Visited>,
@@ -213,7 +213,7 @@ impl Driver {
         usize::from(at).checked_rem(self.open.len())
     }
 
-    fn live(&self, at: u8) -> Option<SessionState> {
+    fn live_session(&self, at: u8) -> Option<SessionState> {
         let mut sessions = self.cache.export().sessions;
         let at = usize::from(at).checked_rem(sessions.len())?;
         Some(sessions.swap_remove(at))
@@ -221,7 +221,7 @@ impl Driver {
 
     fn request(&self, plan: &RequestPlan) -> Request {
         let session = match plan.session {
-            SessionPlan::Live(at) => self.live(at),
+            SessionPlan::Live(at) => self.live_session(at),
             _ => None,
         };
         let session_id = match plan.session {
@@ -248,9 +248,9 @@ impl Driver {
             (VersionPlan::Matching(at), Some(_)) => 7 + i16::from(at % 6),
             (VersionPlan::Matching(at), None) => 7 + i16::from(at % 12),
         };
-        let key = |&(name_number, id_number, partition): &KeyPlan| Key {
-            id: id(id_number),
-            name: name(name_number).to_owned(),
+        let key = |&(name_index, id_index, partition): &KeyPlan| Key {
+            id: id(id_index),
+            name: name(name_index).to_owned(),
             partition,
         };
         Request {
@@ -259,7 +259,7 @@ impl Driver {
             fetcher: if plan.is_follower { FetcherKind::Follower } else { FetcherKind::Consumer },
             profile: Profile { read_committed: plan.read_committed, host: plan.host_profile },
             principal: plan.principal,
-            wanted: plan.wanted.iter().map(|(it, params)| (key(it), *params)).collect(),
+            requested: plan.requested.iter().map(|(it, params)| (key(it), *params)).collect(),
             forgotten: plan.forgotten.iter().map(key).collect(),
             names: plan.names,
         }
@@ -270,10 +270,10 @@ impl Driver {
         let now = self.now();
         let context = request.begin(&mut self.cache, now);
         let visited = visit(&mut self.cache, &context);
-        let number = self.contexts;
+        let context_id = self.contexts;
         self.contexts += 1;
         let begun = Begun {
-            context: number,
+            context: context_id,
             kind: context.kind(),
             error: context.error(),
             session_id: context.session_id(),
@@ -282,7 +282,7 @@ impl Driver {
             request,
         };
         self.open.push(OpenContext {
-            number,
+            context_id,
             uses_topic_ids: begun.request.uses_topic_ids(),
             context,
             visited,
@@ -294,23 +294,23 @@ impl Driver {
         let at = self.context(at)?;
         let open = &mut self.open[at];
         open.visited = visit(&mut self.cache, &open.context);
-        Some(StepOutcome::Visited(open.number, open.visited.clone()))
+        Some(StepOutcome::Visited(open.context_id, open.visited.clone()))
     }
 
     fn finish(&mut self, at: usize, plan: &ReadsPlan) -> StepOutcome {
         let open = self.open.remove(at);
-        let (number, context) = (open.number, open.context);
-        let mut readings = plan.readings_of(&open.visited);
-        if plan.is_repeated && !readings.is_empty() {
-            readings.push(readings[0].clone());
+        let (context_id, context) = (open.context_id, open.context);
+        let mut read_results = plan.read_results_of(&open.visited);
+        if plan.is_repeated && !read_results.is_empty() {
+            read_results.push(read_results[0].clone());
         }
         // A partition that has left the session has no slot and cannot be passed in.
         let slot = |key: &Key| self.cache.slots(&context).find(key.id, &key.name, key.partition);
-        let slots: Vec<_> = readings.iter().map(|(key, _)| slot(key)).collect();
-        let (readings, mut reads): (Vec<_>, Vec<PartitionRead>) = readings
+        let slots: Vec<_> = read_results.iter().map(|(key, _)| slot(key)).collect();
+        let (read_results, mut reads): (Vec<_>, Vec<PartitionRead>) = read_results
             .into_iter()
             .zip(slots)
-            .filter_map(|((key, reading), slot)| Some(((key, reading), reading.at(slot?))))
+            .filter_map(|((key, read_result), slot)| Some(((key, read_result), read_result.to_read(slot?))))
             .unzip();
         let sizes = [(); 2].map(|()| self.cache.response_size(&context, &reads));
         let sizing_changed = self.last.state != self.cache.export();
@@ -324,26 +324,26 @@ impl Driver {
         let reads_kept = passed_in.len() == reads.len()
             && passed_in.iter().zip(&reads).all(|(before, after)| is_same_read(before, after));
         StepOutcome::Finished(Finished {
-            context: number,
+            context: context_id,
             kind,
             version,
             uses_topic_ids: open.uses_topic_ids,
-            readings,
+            read_results,
             included: reads.iter().map(PartitionRead::is_included).collect(),
             sizes,
             sizing_changed,
             reads_kept,
-            answer: response,
+            response,
         })
     }
 
     fn throttle(&mut self, at: usize, ms: i32) -> StepOutcome {
         let open = self.open.remove(at);
-        StepOutcome::Throttled(open.number, self.cache.throttle(open.context, ms))
+        StepOutcome::Throttled(open.context_id, self.cache.throttle(open.context, ms))
     }
 
     fn drop_context(&mut self, at: usize) -> StepOutcome {
-        StepOutcome::Dropped(self.open.remove(at).number)
+        StepOutcome::Dropped(self.open.remove(at).context_id)
     }
 
     /// Sets a session's epoch to `i32::MAX - off`. Skipped while contexts are open, because their
@@ -352,7 +352,7 @@ impl Driver {
         if !self.open.is_empty() {
             return None;
         }
-        let id = self.live(at)?.id;
+        let id = self.live_session(at)?.id;
         let epoch = i32::MAX - off;
         self.cache.set_session_epoch(id, epoch);
         Some(StepOutcome::EpochSet(id, epoch))
@@ -375,30 +375,30 @@ pub(crate) fn visit(cache: &mut FetchCache, context: &FetchContext) -> Vec<Visit
 
 impl ReadsPlan {
     /// Returns the read results for the visited partitions.
-    pub(crate) fn readings_of(&self, visited: &[Visited]) -> Vec<(Key, Reading)> {
-        let mut readings: Vec<_> = visited
+    pub(crate) fn read_results_of(&self, visited: &[Visited]) -> Vec<(Key, ReadResult)> {
+        let mut read_results: Vec<_> = visited
             .iter()
             .enumerate()
             .filter(|(at, _)| self.omitted >> (at % 16) & 1 == 0)
             .map(|(at, visited)| {
-                let reading = self.readings[at % self.readings.len()];
-                (visited.key.clone(), reading)
+                let read_result = self.read_results[at % self.read_results.len()];
+                (visited.key.clone(), read_result)
             })
             .collect();
         if self.errors_last {
-            readings.sort_by_key(|(_, reading)| reading.error != ErrorCode::None);
+            read_results.sort_by_key(|(_, read_result)| read_result.error != ErrorCode::None);
         }
         if self.is_reversed {
-            readings.reverse();
+            read_results.reverse();
         }
-        readings
+        read_results
     }
 }
 
 /// Whether two reads are equal in everything but `is_included`, which `finish` sets.
 fn is_same_read(before: &PartitionRead, after: &PartitionRead) -> bool {
     let fields = |read: &PartitionRead| {
-        let reading = Reading {
+        let read_result = ReadResult {
             error: read.error(),
             high_watermark: read.high_watermark(),
             log_start: read.log_start_offset(),
@@ -409,7 +409,7 @@ fn is_same_read(before: &PartitionRead, after: &PartitionRead) -> bool {
             has_snapshot_id: read.has_snapshot_id(),
             aborted: read.aborted_transactions(),
         };
-        (read.slot(), reading, read.is_revisited())
+        (read.slot(), read_result, read.is_revisited())
     };
     fields(before) == fields(after)
 }

@@ -1,10 +1,10 @@
 //! A reference encoder of fetch responses, to check `response_size` against.
 
-use crate::model::reading::Reading;
+use crate::model::read_result::ReadResult;
 use kafka_coordination::TopicId;
 
 /// A partition of a response: topic id, topic name, partition index and read result.
-pub(crate) type ResponsePartition<'a> = (TopicId, Option<&'a str>, i32, &'a Reading);
+pub(crate) type ResponsePartition<'a> = (TopicId, Option<&'a str>, i32, &'a ReadResult);
 
 /// The body of a response without node endpoints.
 pub(crate) fn encode(
@@ -30,8 +30,8 @@ pub(crate) fn encode(
             body.put_string(topic[0].1.unwrap_or_default());
         }
         body.count(topic.len());
-        for &(_, _, partition, reading) in topic {
-            body.partition(version, partition, reading);
+        for &(_, _, partition, read_result) in topic {
+            body.partition(version, partition, read_result);
         }
         body.tags(&[]);
     }
@@ -86,33 +86,33 @@ impl Body {
         }
     }
 
-    fn partition(&mut self, version: i16, partition: i32, reading: &Reading) {
+    fn partition(&mut self, version: i16, partition: i32, read_result: &ReadResult) {
         self.put(&partition.to_be_bytes());
-        self.put(&reading.error.code().to_be_bytes());
-        self.put(&reading.high_watermark.to_be_bytes());
+        self.put(&read_result.error.code().to_be_bytes());
+        self.put(&read_result.high_watermark.to_be_bytes());
         if version >= 4 {
-            self.put(&reading.high_watermark.to_be_bytes());
+            self.put(&read_result.high_watermark.to_be_bytes());
         }
         if version >= 5 {
-            self.put(&reading.log_start.to_be_bytes());
+            self.put(&read_result.log_start.to_be_bytes());
         }
         if version >= 4 {
-            self.aborted(reading.aborted);
+            self.aborted(read_result.aborted);
         }
         if version >= 11 {
             self.put(&(-1_i32).to_be_bytes());
         }
-        self.count(reading.records as usize);
-        self.bytes.extend((0..reading.records).map(|_| 0));
+        self.count(read_result.records as usize);
+        self.bytes.extend((0..read_result.records).map(|_| 0));
         let mut fields = Vec::new();
         // Each tagged field is a struct, which ends with its own empty list of tagged fields.
-        if reading.has_diverging_epoch {
+        if read_result.has_diverging_epoch {
             fields.push((0, vec![0; 4 + 8 + 1]));
         }
-        if reading.has_current_leader {
+        if read_result.has_current_leader {
             fields.push((1, vec![0; 4 + 4 + 1]));
         }
-        if reading.has_snapshot_id {
+        if read_result.has_snapshot_id {
             fields.push((2, vec![0; 8 + 4 + 1]));
         }
         self.tags(&fields);

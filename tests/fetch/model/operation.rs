@@ -1,9 +1,9 @@
 //! Random operations of fetchers and the broker. A `*Plan` describes a value relative to the
 //! cache's state, such as "the expected epoch", and the driver resolves it.
 
-use crate::model::reading::Reading;
+use crate::model::read_result::ReadResult;
 use crate::model::reference::{Limits, Setup};
-use crate::model::universe::{NO_TOPICS, NameMap};
+use crate::model::topic_set::{NO_TOPICS, NameMap};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::fetch::{Change, FetchParams};
 use proptest::collection::vec;
@@ -58,7 +58,7 @@ pub(crate) struct RequestPlan {
     pub(crate) read_committed: bool,
     pub(crate) host_profile: u64,
     pub(crate) principal: u64,
-    pub(crate) wanted: Vec<(KeyPlan, FetchParams)>,
+    pub(crate) requested: Vec<(KeyPlan, FetchParams)>,
     pub(crate) forgotten: Vec<KeyPlan>,
     pub(crate) names: NameMap,
 }
@@ -67,7 +67,7 @@ pub(crate) struct RequestPlan {
 #[derive(Clone, Debug)]
 pub(crate) struct ReadsPlan {
     /// The read results, assigned to the partitions round-robin.
-    pub(crate) readings: Vec<Reading>,
+    pub(crate) read_results: Vec<ReadResult>,
     /// A bit for each partition that is left out.
     pub(crate) omitted: u16,
     /// Partitions with errors come last, as in Kafka.
@@ -178,7 +178,7 @@ fn request() -> impl Strategy<Value = RequestPlan> {
     (session, epoch, version, identity, lists).prop_map(
         |(session, epoch, version, identity, lists)| {
             let (is_follower, read_committed, host_profile, principal) = identity;
-            let (wanted, forgotten, names) = lists;
+            let (requested, forgotten, names) = lists;
             RequestPlan {
                 session,
                 epoch,
@@ -187,7 +187,7 @@ fn request() -> impl Strategy<Value = RequestPlan> {
                 read_committed,
                 host_profile,
                 principal,
-                wanted,
+                requested,
                 forgotten,
                 names,
             }
@@ -236,27 +236,27 @@ fn params() -> impl Strategy<Value = FetchParams> {
 fn reads() -> impl Strategy<Value = ReadsPlan> {
     let omitted = prop_oneof![4 => Just(0), 1 => any::<u16>()];
     let flags = (any::<bool>(), prop::bool::weighted(0.1), prop::bool::weighted(0.05));
-    (vec(reading(), 1..6), omitted, flags).prop_map(|(readings, omitted, flags)| {
+    (vec(read_result(), 1..6), omitted, flags).prop_map(|(read_results, omitted, flags)| {
         let (errors_last, is_reversed, is_repeated) = flags;
-        ReadsPlan { readings, omitted, errors_last, is_reversed, is_repeated }
+        ReadsPlan { read_results, omitted, errors_last, is_reversed, is_repeated }
     })
 }
 
-fn reading() -> impl Strategy<Value = Reading> {
+fn read_result() -> impl Strategy<Value = ReadResult> {
     let error = select(&[
         ErrorCode::UnknownTopicOrPartition,
         ErrorCode::NotLeaderOrFollower,
         ErrorCode::UnknownTopicId,
         ErrorCode::UnknownServerError,
     ])
-    .prop_map(Reading::failed);
-    let tiered = (0..3_i64, 0..2_i64).prop_map(|(high_watermark, log_start)| Reading {
+    .prop_map(ReadResult::failed);
+    let tiered = (0..3_i64, 0..2_i64).prop_map(|(high_watermark, log_start)| ReadResult {
         error: ErrorCode::OffsetMovedToTieredStorage,
-        ..Reading::of(high_watermark, log_start)
+        ..ReadResult::ok(high_watermark, log_start)
     });
     let records = prop_oneof![4 => Just(0_u32), 2 => 1..100_u32, 1 => 100..300_u32];
     let plain = (-1..3_i64, -1..2_i64, records).prop_map(|(high_watermark, log_start, records)| {
-        Reading { records, ..Reading::of(high_watermark, log_start) }
+        ReadResult { records, ..ReadResult::ok(high_watermark, log_start) }
     });
     let more = || prop::bool::weighted(0.1);
     let extras = (
@@ -267,7 +267,7 @@ fn reading() -> impl Strategy<Value = Reading> {
         option::weighted(0.3, prop_oneof![0..3_u32, Just(130_u32)]),
     );
     let base = prop_oneof![8 => plain, 2 => error, 1 => tiered];
-    (base, extras).prop_map(|(base, extras)| Reading {
+    (base, extras).prop_map(|(base, extras)| ReadResult {
         has_preferred_replica: extras.0,
         has_diverging_epoch: extras.1,
         has_current_leader: extras.2,

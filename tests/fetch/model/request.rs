@@ -1,6 +1,6 @@
 //! An owned fetch request.
 
-use crate::model::universe::{NameMap, look_up};
+use crate::model::topic_set::{NameMap, look_up};
 use kafka_coordination::fetch::{
     FetchCache, FetchContext, FetchMetadata, FetchParams, FetchRequest, FetcherKind,
     ForgottenTopic, PartitionRequest, Profile, RequestTopic,
@@ -33,7 +33,7 @@ pub(crate) struct Request {
     pub(crate) fetcher: FetcherKind,
     pub(crate) profile: Profile,
     pub(crate) principal: u64,
-    pub(crate) wanted: Vec<(Key, FetchParams)>,
+    pub(crate) requested: Vec<(Key, FetchParams)>,
     pub(crate) forgotten: Vec<Key>,
     pub(crate) names: NameMap,
 }
@@ -61,7 +61,7 @@ impl Request {
         };
         let is_same_topic =
             |left: &Key, right: &Key| left.id == right.id && left.name == right.name;
-        let runs = || self.wanted.chunk_by(|left, right| is_same_topic(&left.0, &right.0));
+        let runs = || self.requested.chunk_by(|left, right| is_same_topic(&left.0, &right.0));
         let lists: Vec<Vec<_>> = runs().map(|run| run.iter().map(partition).collect()).collect();
         let topics: Vec<_> = runs()
             .zip(&lists)

@@ -28,9 +28,9 @@ fn empty_request(session: &SessionState, epoch: i32) -> Request {
         fetcher: session.fetcher,
         profile: Profile::default(),
         principal: 0,
-        wanted: Vec::new(),
+        requested: Vec::new(),
         forgotten: Vec::new(),
-        names: crate::model::universe::NO_TOPICS,
+        names: crate::model::topic_set::NO_TOPICS,
     }
 }
 
@@ -48,20 +48,20 @@ proptest! {
         crate::model::driver::run(&setup, ChangeTracking::Off, &operations, |_, step| {
             differential.replay(step)?;
             let model = &differential.model;
-            for (number, shard) in model.shards.iter().enumerate() {
-                let (first, end) = model.ids(number);
+            for (shard_index, shard) in model.shards.iter().enumerate() {
+                let (first, end) = model.ids(shard_index);
                 let sessions = &step.after.state.sessions;
                 let of_shard = || sessions.iter().filter(|it| (first..end).contains(&it.id));
                 let ids: BTreeSet<i32> = of_shard().map(|it| it.id).collect();
                 prop_assert!(ids.len() <= (setup.slots / setup.shards) as usize);
-                prop_assert_eq!(shard.orders.last_used.len(), ids.len());
+                prop_assert_eq!(shard.eviction_maps.last_used.len(), ids.len());
                 let size: usize = of_shard().map(|it| it.partitions.len()).sum();
                 prop_assert_eq!(shard.partitions, size as i64);
-                let orders = &shard.orders;
-                prop_assert!(orders.evictable_by_all.is_subset(&orders.evictable_by_privileged));
-                for eviction_key in &orders.evictable_by_privileged {
+                let maps = &shard.eviction_maps;
+                prop_assert!(maps.evictable_by_all.is_subset(&maps.evictable_by_privileged));
+                for eviction_key in &maps.evictable_by_privileged {
                     prop_assert!(ids.contains(&eviction_key.2));
-                    prop_assert!(!eviction_key.0 || orders.evictable_by_all.contains(eviction_key));
+                    prop_assert!(!eviction_key.0 || maps.evictable_by_all.contains(eviction_key));
                 }
             }
             Ok(())
@@ -77,11 +77,11 @@ proptest! {
         crate::model::driver::run(&setup, ChangeTracking::Off, &operations, |_, step| {
             differential.replay(step)?;
             for shard in &differential.model.shards {
-                for &(used, id) in &shard.orders.last_used {
+                for &(used, id) in &shard.eviction_maps.last_used {
                     let session = step.after.session(id).unwrap();
                     prop_assert_eq!(session.last_used.as_millis(), used);
                 }
-                for &(is_privileged, size, id) in &shard.orders.evictable_by_privileged {
+                for &(is_privileged, size, id) in &shard.eviction_maps.evictable_by_privileged {
                     let session = step.after.session(id).unwrap();
                     prop_assert_eq!(session.fetcher == FetcherKind::Follower, is_privileged);
                     prop_assert_eq!(session.partitions.len() as i64, size);
@@ -163,9 +163,9 @@ fn fs_06_a_creation_evicts_at_most_one_session_and_a_refused_creation_none() {
                 .map(|session| session.id)
                 .filter(|&id| step.after.session(id).is_none())
                 .collect();
-            let evicted = finished.answer.evicted.map(|it| it.session_id);
+            let evicted = finished.response.evicted.map(|it| it.session_id);
             prop_assert_eq!(gone, Vec::from_iter(evicted));
-            if finished.answer.session_id == 0 {
+            if finished.response.session_id == 0 {
                 prop_assert_eq!(evicted, None);
             }
             Ok(())
@@ -178,7 +178,7 @@ fn fs_07_evictions_are_the_creations_that_removed_a_session() {
     after_each_step(|| {
         |_, step| {
             let evicted = match &step.outcome {
-                StepOutcome::Finished(finished) => u64::from(finished.answer.evicted.is_some()),
+                StepOutcome::Finished(finished) => u64::from(finished.response.evicted.is_some()),
                 _ => 0,
             };
             let counted = step.after.stats.evictions() - step.before.stats.evictions();

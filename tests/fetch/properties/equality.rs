@@ -21,10 +21,10 @@ proptest! {
 /// Without this, the cache and the model could agree only because nothing happens in either.
 #[test]
 fn the_operations_reach_every_outcome() {
-    const LISTS: usize = 1000;
+    const RUNS: usize = 1000;
     let mut runner = TestRunner::deterministic();
     let mut most = [0; 10];
-    for _ in 0..LISTS {
+    for _ in 0..RUNS {
         let lists = (setup(), operations(60)).new_tree(&mut runner);
         let (setup, operations) = lists.unwrap().current();
         let mut last = CacheStats::default();
@@ -40,5 +40,5 @@ fn the_operations_reach_every_outcome() {
             return;
         }
     }
-    panic!("the most of each count in {LISTS} lists: {most:?}");
+    panic!("the most of each count in {RUNS} lists: {most:?}");
 }

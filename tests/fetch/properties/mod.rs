@@ -71,7 +71,7 @@ where
 fn created(step: &Step) -> Option<i32> {
     match &step.outcome {
         StepOutcome::Finished(finished) => {
-            let id = finished.answer.session_id;
+            let id = finished.response.session_id;
             let is_new = id != 0 && step.before.session(id).is_none();
             (is_new && step.after.session(id).is_some()).then_some(id)
         }

@@ -4,7 +4,7 @@ use super::{after_each_step, created};
 use crate::model::differential::keys;
 use crate::model::driver::{Driver, Finished, Step, StepOutcome, visit};
 use crate::model::encoding::{ResponsePartition, encode};
-use crate::model::reading::Reading;
+use crate::model::read_result::ReadResult;
 use crate::model::request::{Key, Request};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::fetch::{
@@ -16,11 +16,11 @@ use std::collections::BTreeMap;
 
 /// Returns the finished fetch and its session, if the step generated a successful response for a
 /// session that is still cached.
-fn generated(step: &Step) -> Option<(&Finished, &SessionState)> {
+fn session_response(step: &Step) -> Option<(&Finished, &SessionState)> {
     let StepOutcome::Finished(finished) = &step.outcome else { return None };
-    let session = step.after.session(finished.answer.session_id)?;
+    let session = step.after.session(finished.response.session_id)?;
     let is_of_session = match finished.kind {
-        ContextKind::Incremental => finished.answer.error == ErrorCode::None,
+        ContextKind::Incremental => finished.response.error == ErrorCode::None,
         ContextKind::Full => created(step).is_some(),
         _ => false,
     };
@@ -35,8 +35,8 @@ fn reported(session: &SessionState, key: &Key) -> Option<Reported> {
 /// Whether no partition was passed in twice.
 fn has_no_duplicates(finished: &Finished) -> bool {
     let by_id = finished.uses_topic_ids;
-    finished.readings.iter().enumerate().all(|(at, (key, _))| {
-        let earlier = &finished.readings[..at];
+    finished.read_results.iter().enumerate().all(|(at, (key, _))| {
+        let earlier = &finished.read_results[..at];
         !earlier.iter().any(|(other, _)| other.is_same(key, by_id))
     })
 }
@@ -46,18 +46,18 @@ fn fs_14_response_size_matches_the_encoded_response_and_changes_nothing() {
     after_each_step(|| {
         |_, step| {
             let StepOutcome::Finished(finished) = &step.outcome else { return Ok(()) };
-            let carried: Vec<ResponsePartition<'_>> = finished
-                .readings
+            let included_partitions: Vec<ResponsePartition<'_>> = finished
+                .read_results
                 .iter()
                 .zip(&finished.included)
                 .filter(|&(_, &is_included)| is_included)
-                .map(|((key, reading), _)| {
-                    (key.id, Some(key.name.as_str()), key.partition, reading)
+                .map(|((key, read_result), _)| {
+                    (key.id, Some(key.name.as_str()), key.partition, read_result)
                 })
                 .collect();
-            let response = &finished.answer;
+            let response = &finished.response;
             let (error, session_id) = (response.error.code(), response.session_id);
-            let encoded = encode(finished.version, error, session_id, &carried);
+            let encoded = encode(finished.version, error, session_id, &included_partitions);
             // A duplicate read may count twice in the size, because sizing does not record the
             // first as reported.
             if has_no_duplicates(finished) {
@@ -75,9 +75,9 @@ fn fs_14_response_size_matches_the_encoded_response_and_changes_nothing() {
 fn read_again(
     driver: &mut Driver,
     step: &Step,
-    again: impl Fn(&Finished, &Reading) -> Option<(Reading, bool)>,
+    second_read: impl Fn(&Finished, &ReadResult) -> Option<(ReadResult, bool)>,
 ) -> TestCaseResult {
-    let Some((finished, session)) = generated(step) else { return Ok(()) };
+    let Some((finished, session)) = session_response(step) else { return Ok(()) };
     if session.partitions.is_empty() {
         return Ok(());
     }
@@ -89,22 +89,22 @@ fn read_again(
         fetcher: session.fetcher,
         profile: session.profile,
         principal: 0,
-        wanted: Vec::new(),
+        requested: Vec::new(),
         forgotten: Vec::new(),
-        names: crate::model::universe::NO_TOPICS,
+        names: crate::model::topic_set::NO_TOPICS,
     };
     let context = request.begin(&mut cache, step.now);
     let mut expected = Vec::new();
     let mut reads = Vec::new();
     for visited in visit(&mut cache, &context) {
         let key = &visited.key;
-        let mut readings = finished.readings.iter().rev();
-        let read = readings.find(|(it, _)| it.is_same(key, session.uses_topic_ids));
-        let Some((reading, is_included)) = read.and_then(|(_, it)| again(finished, it)) else {
+        let mut read_results = finished.read_results.iter().rev();
+        let read = read_results.find(|(it, _)| it.is_same(key, session.uses_topic_ids));
+        let Some((read_result, is_included)) = read.and_then(|(_, it)| second_read(finished, it)) else {
             continue;
         };
         let slot = cache.slots(&context).find(key.id, &key.name, key.partition);
-        reads.push(reading.at(slot.unwrap()));
+        reads.push(read_result.to_read(slot.unwrap()));
         expected.push(is_included);
     }
     cache.finish(context, &mut reads, &mut driver.random, step.now);
@@ -117,7 +117,7 @@ fn read_again(
 fn fs_15_unchanged_reads_are_included_only_with_records_errors_or_redirects() {
     after_each_step(|| {
         |driver, step| {
-            read_again(driver, step, |_, reading| Some((*reading, reading.is_repeated())))
+            read_again(driver, step, |_, read_result| Some((*read_result, read_result.is_repeated())))
         }
     });
 }
@@ -128,8 +128,8 @@ fn fs_16_a_response_includes_reads_unchanged_and_in_their_order() {
         |_, step| {
             if let StepOutcome::Finished(finished) = &step.outcome {
                 prop_assert!(finished.reads_kept);
-                prop_assert_eq!(finished.included.len(), finished.readings.len());
-                let is_error = finished.answer.error != ErrorCode::None;
+                prop_assert_eq!(finished.included.len(), finished.read_results.len());
+                let is_error = finished.response.error != ErrorCode::None;
                 prop_assert!(!is_error || finished.included.iter().all(|included| !included));
             }
             Ok(())
@@ -141,16 +141,16 @@ fn fs_16_a_response_includes_reads_unchanged_and_in_their_order() {
 fn fs_17_an_omitted_partition_has_nothing_unreported() {
     after_each_step(|| {
         |_, step| {
-            let Some((finished, session)) = generated(step) else { return Ok(()) };
-            for ((key, reading), included) in finished.readings.iter().zip(&finished.included) {
+            let Some((finished, session)) = session_response(step) else { return Ok(()) };
+            for ((key, read_result), included) in finished.read_results.iter().zip(&finished.included) {
                 if *included {
                     continue;
                 }
                 prop_assert!(finished.kind == ContextKind::Incremental);
-                prop_assert!(!reading.is_repeated());
+                prop_assert!(!read_result.is_repeated());
                 let expected = Reported {
-                    high_watermark: reading.high_watermark,
-                    log_start_offset: reading.log_start,
+                    high_watermark: read_result.high_watermark,
+                    log_start_offset: read_result.log_start,
                 };
                 prop_assert_eq!(reported(session, key), Some(expected));
             }
@@ -165,12 +165,12 @@ fn fs_17_an_omitted_partition_has_nothing_unreported() {
 fn fs_18_the_first_read_after_an_error_is_included() {
     after_each_step(|| {
         |driver, step| {
-            read_again(driver, step, |finished, reading| {
-                let high_watermark = reading.high_watermark.max(0);
+            read_again(driver, step, |finished, read_result| {
+                let high_watermark = read_result.high_watermark.max(0);
                 let is_sticky =
-                    finished.kind == ContextKind::Incremental || reading.high_watermark < 0;
-                let cleared = Reading::of(high_watermark, reading.log_start);
-                (reading.error != ErrorCode::None).then_some((cleared, is_sticky))
+                    finished.kind == ContextKind::Incremental || read_result.high_watermark < 0;
+                let cleared = ReadResult::ok(high_watermark, read_result.log_start);
+                (read_result.error != ErrorCode::None).then_some((cleared, is_sticky))
             })
         }
     });
@@ -180,12 +180,12 @@ fn fs_18_the_first_read_after_an_error_is_included() {
 fn fs_19_partitions_move_to_the_end_if_they_return_records() {
     after_each_step(|| {
         |_, step| {
-            let Some((finished, session)) = generated(step) else { return Ok(()) };
+            let Some((finished, session)) = session_response(step) else { return Ok(()) };
             let Some(before) = step.before.session(session.id) else { return Ok(()) };
             let by_id = session.uses_topic_ids;
             let mut expected = keys(before);
-            let has_records = |(_, reading): &&(Key, Reading)| reading.records > 0;
-            for (key, _) in finished.readings.iter().filter(has_records) {
+            let has_records = |(_, read_result): &&(Key, ReadResult)| read_result.records > 0;
+            for (key, _) in finished.read_results.iter().filter(has_records) {
                 if let Some(at) = expected.iter().position(|it| it.is_same(key, by_id)) {
                     let key = expected.remove(at);
                     expected.push(key);

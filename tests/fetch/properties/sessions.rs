@@ -34,7 +34,7 @@ fn fs_08_no_session_is_empty_after_a_request_and_epochs_are_positive() {
 }
 
 #[test]
-fn fs_09_a_replayed_request_is_refused_and_changes_nothing() {
+fn fs_09_a_replayed_request_is_rejected_and_changes_nothing() {
     after_each_step(|| {
         |driver, step| {
             let StepOutcome::Begun(begun) = &step.outcome else { return Ok(()) };
@@ -51,7 +51,7 @@ fn fs_09_a_replayed_request_is_refused_and_changes_nothing() {
 }
 
 #[test]
-fn fs_10_a_refused_request_changes_nothing() {
+fn fs_10_a_rejected_request_changes_nothing() {
     after_each_step(|| {
         |_, step| {
             let StepOutcome::Begun(begun) = &step.outcome else { return Ok(()) };
@@ -65,7 +65,7 @@ fn fs_10_a_refused_request_changes_nothing() {
 }
 
 #[test]
-fn fs_11_a_request_adds_at_the_end_then_removes_and_moves_nothing() {
+fn fs_11_a_request_appends_new_partitions_removes_forgotten_ones_and_keeps_the_order() {
     after_each_step(|| {
         |_, step| {
             let StepOutcome::Begun(begun) = &step.outcome else { return Ok(()) };
@@ -78,7 +78,7 @@ fn fs_11_a_request_adds_at_the_end_then_removes_and_moves_nothing() {
             let by_id = before.uses_topic_ids;
             let has = |list: &[Key], key: &Key| list.iter().any(|it| it.is_same(key, by_id));
             let mut expected = keys(before);
-            for (key, _) in &begun.request.wanted {
+            for (key, _) in &begun.request.requested {
                 if !has(&expected, key) {
                     expected.push(key.clone());
                 }
@@ -115,7 +115,7 @@ fn fs_12_a_resolved_topic_name_never_changes() {
 }
 
 #[test]
-fn fs_13_sessions_by_name_have_names_and_no_ids() {
+fn fs_13_sessions_without_topic_ids_have_topic_names_and_zero_ids() {
     after_each_step(|| {
         |_, step| {
             for session in &step.after.state.sessions {

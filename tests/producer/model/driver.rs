@@ -45,11 +45,11 @@ pub(crate) enum StepOutcome {
     },
     Verified {
         producer: i64,
-        answer: Result<Option<Guard>, VerificationError>,
+        response: Result<Option<Guard>, VerificationError>,
         expected: Result<Option<u64>, kafka_coordination::ErrorCode>,
     },
     Expired {
-        forgotten: usize,
+        removed: usize,
     },
     Snapshot(Option<i64>),
     Other,
@@ -109,7 +109,7 @@ impl Driver {
                 let response =
                     self.states.start_verification(*producer, sequence, epoch, *bump, now);
                 let expected = self.oracle.verify(*producer, sequence, epoch, *bump, self.now);
-                StepOutcome::Verified { producer: *producer, answer: response, expected }
+                StepOutcome::Verified { producer: *producer, response, expected }
             }
             Operation::Confirm => {
                 self.confirm_all();
@@ -123,8 +123,8 @@ impl Driver {
             }
             Operation::Expire => {
                 self.oracle.expire(self.now);
-                let forgotten = self.states.expire(Timestamp::from_millis(self.now));
-                StepOutcome::Expired { forgotten }
+                let removed = self.states.expire(Timestamp::from_millis(self.now));
+                StepOutcome::Expired { removed }
             }
             Operation::Wait(ms) => {
                 self.now += ms;
@@ -204,15 +204,15 @@ impl Driver {
         }
     }
 
-    fn epoch(&self, producer: i64, above: i16) -> i16 {
-        epoch_of(&self.oracle, producer, above)
+    fn epoch(&self, producer: i64, delta: i16) -> i16 {
+        epoch_of(&self.oracle, producer, delta)
     }
 }
 
 /// Returns the producer's current epoch plus `delta`. Producer 2 starts near the maximum epoch.
-fn epoch_of(oracle: &Oracle, producer: i64, above: i16) -> i16 {
+fn epoch_of(oracle: &Oracle, producer: i64, delta: i16) -> i16 {
     let first = if producer == 2 { i16::MAX - 1 } else { 0 };
-    oracle.known(producer).map_or(first, |it| it.epoch).saturating_add(above).max(0)
+    oracle.producer_state(producer).map_or(first, |it| it.epoch).saturating_add(delta).max(0)
 }
 
 pub(crate) fn guard_of(number: u64) -> Guard {
@@ -221,7 +221,7 @@ pub(crate) fn guard_of(number: u64) -> Guard {
 
 /// Returns the base sequence and, if the batch duplicates an earlier one, its record count.
 fn sequence_of(oracle: &Oracle, producer: i64, choice: SequenceChoice) -> (i32, Option<i64>) {
-    let known = oracle.known(producer);
+    let known = oracle.producer_state(producer);
     let batches = known.map(|it| it.batches).unwrap_or_default();
     let next = batches.last().map_or(0, |it| (it.1 + 1).rem_euclid(1 << 31));
     let small = |number: i64| i32::try_from(number.rem_euclid(1 << 31)).unwrap();
@@ -258,7 +258,7 @@ fn data(oracle: &Oracle, choice: DataChoice, now: i64) -> ProducerBatch {
 }
 
 fn marker(oracle: &Oracle, choice: MarkerChoice, now: i64) -> ProducerBatch {
-    let coordinator = oracle.known(choice.producer).map_or(0, |it| it.coordinator_epoch);
+    let coordinator = oracle.producer_state(choice.producer).map_or(0, |it| it.coordinator_epoch);
     let coordinator = coordinator + choice.coordinator;
     ProducerBatch {
         producer_id: choice.producer,

@@ -31,7 +31,7 @@ pub(crate) fn compare(driver: &mut Driver, step: &Step) -> TestCaseResult {
                 prop_assert_eq!(outcome_of(push.verdict), push.expected, "{:?}", push);
             }
         }
-        StepOutcome::Verified { answer: response, expected, .. } => {
+        StepOutcome::Verified { response, expected, .. } => {
             let response = response.map(|guard| guard.map(Guard::number));
             prop_assert_eq!(&response.map_err(|error: VerificationError| error.code()), expected);
         }
@@ -41,7 +41,7 @@ pub(crate) fn compare(driver: &mut Driver, step: &Step) -> TestCaseResult {
     let ids: Vec<_> = state.producers.iter().map(|it| it.producer_id).collect();
     prop_assert_eq!(ids, oracle.producers());
     for producer in &state.producers {
-        let known = oracle.known(producer.producer_id).unwrap();
+        let known = oracle.producer_state(producer.producer_id).unwrap();
         let entry = &producer.entry;
         prop_assert_eq!(entry.epoch(), known.epoch);
         prop_assert_eq!(entry.coordinator_epoch(), known.coordinator_epoch);
@@ -69,7 +69,7 @@ pub(crate) fn compare(driver: &mut Driver, step: &Step) -> TestCaseResult {
     prop_assert_eq!(pending, expected);
     prop_assert_eq!(state.end_offset, oracle.end);
     for (number, &(completed, last_stable_offset)) in driver.index.iter().enumerate() {
-        let (ended, offset) = oracle.indexed(number);
+        let (ended, offset) = oracle.index_entry(number);
         prop_assert_eq!(completed.first_offset, ended.first);
         prop_assert_eq!(completed.producer_id, ended.producer);
         prop_assert_eq!(Some(completed.last_offset), ended.marker);
@@ -85,17 +85,17 @@ fn outcome_of(verdict: Result<ProducerVerdict, ProducerAppendError>) -> Outcome 
         Ok(ProducerVerdict::Duplicate(it)) => {
             Outcome::Duplicate(it.first_offset(), it.last_offset, it.timestamp.as_millis())
         }
-        Err(error) => Outcome::Refused(error.code()),
+        Err(error) => Outcome::Rejected(error.code()),
     }
 }
 
 /// Without this, the state and the model could agree only because both reject everything.
 #[test]
 fn the_operations_reach_every_outcome() {
-    const LISTS: usize = 2_000;
+    const RUNS: usize = 2_000;
     let mut runner = TestRunner::deterministic();
     let mut seen = BTreeSet::new();
-    for _ in 0..LISTS {
+    for _ in 0..RUNS {
         let lists = (verify(), operations(80)).new_tree(&mut runner);
         let (verify, operations) = lists.unwrap().current();
         run(verify, &operations, |driver, step| {
@@ -106,7 +106,7 @@ fn the_operations_reach_every_outcome() {
                     Err(error) => { format!("{error:?}") }.split(' ').next().unwrap().to_owned(),
                 }));
             }
-            if let StepOutcome::Expired { forgotten: 1.. } = step.outcome {
+            if let StepOutcome::Expired { removed: 1.. } = step.outcome {
                 seen.insert("expired".to_owned());
             }
             if driver.index.len() > 3 {

@@ -138,7 +138,7 @@ fn ps_4_unreplicated_transactions_are_not_ongoing_and_not_below_the_high_waterma
 fn ps_5_errors_duplicates_and_dropped_appends_change_nothing() {
     after_each_step(|| {
         |_, step| {
-            if let StepOutcome::Verified { answer: Err(_), .. } = step.outcome {
+            if let StepOutcome::Verified { response: Err(_), .. } = step.outcome {
                 prop_assert_eq!(&step.before, &step.after);
             }
             if matches!(step.outcome, StepOutcome::Appended { .. })
@@ -231,7 +231,7 @@ fn ps_9_the_last_stable_offset_stays_below_open_transactions_and_does_not_go_bac
 fn ps_10_expiry_removes_exactly_the_producers_that_are_due() {
     after_each_step(|| {
         |driver, step| {
-            let StepOutcome::Expired { forgotten } = step.outcome else { return Ok(()) };
+            let StepOutcome::Expired { removed } = step.outcome else { return Ok(()) };
             for producer in &step.before.producers {
                 let age = driver.now - producer.entry.last_timestamp().as_millis();
                 let is_open = producer.entry.current_transaction().is_some();
@@ -239,7 +239,7 @@ fn ps_10_expiry_removes_exactly_the_producers_that_are_due() {
                 let after = find(&step.after, producer.producer_id);
                 prop_assert_eq!(after, stays.then_some(producer));
             }
-            prop_assert_eq!(step.before.producers.len() - step.after.producers.len(), forgotten);
+            prop_assert_eq!(step.before.producers.len() - step.after.producers.len(), removed);
             Ok(())
         }
     });
@@ -302,7 +302,7 @@ fn ps_14_a_transaction_starts_with_the_guard_of_the_pending_verification() {
     after_each_step(|| {
         let mut issued = BTreeSet::new();
         move |driver, step| {
-            if let StepOutcome::Verified { producer, answer: Ok(Some(guard)), .. } = step.outcome {
+            if let StepOutcome::Verified { producer, response: Ok(Some(guard)), .. } = step.outcome {
                 let is_new = step.before.next_guard != step.after.next_guard;
                 prop_assert_eq!(
                     issued.insert(guard.number()),
@@ -352,17 +352,17 @@ fn ps_15_a_marker_of_transaction_version_2_sets_the_epoch_and_ends_the_transacti
             prop_assert!(before == Some(batch.producer_epoch) || entry.window().is_empty());
 
             let end = batch.last_offset + 1;
-            let again = ProducerBatch { base_offset: end, last_offset: end, ..batch };
+            let retry = ProducerBatch { base_offset: end, last_offset: end, ..batch };
             let version = kafka_coordination::producer::TransactionVersion::V2;
             let mut append =
                 driver.states.begin(Origin::Coordinator).with_transaction_version(version);
-            prop_assert_eq!(driver.states.push(&mut append, &again), Ok(ProducerVerdict::New));
+            prop_assert_eq!(driver.states.push(&mut append, &retry), Ok(ProducerVerdict::New));
             if batch.producer_epoch > 0 {
-                let late = ProducerBatch { producer_epoch: batch.producer_epoch - 1, ..again };
+                let late = ProducerBatch { producer_epoch: batch.producer_epoch - 1, ..retry };
                 let mut append =
                     driver.states.begin(Origin::Coordinator).with_transaction_version(version);
-                let refused = driver.states.push(&mut append, &late).map_err(|it| it.code());
-                prop_assert_eq!(refused, Err(ErrorCode::InvalidProducerEpoch));
+                let rejected = driver.states.push(&mut append, &late).map_err(|it| it.code());
+                prop_assert_eq!(rejected, Err(ErrorCode::InvalidProducerEpoch));
             }
             Ok(())
         }

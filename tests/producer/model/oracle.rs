@@ -6,7 +6,7 @@ use kafka_coordination::producer::{
 };
 use std::collections::BTreeMap;
 
-const MAX: i64 = 1 << 31;
+const SEQUENCE_MODULUS: i64 = 1 << 31;
 
 /// An event in the history of the log.
 #[derive(Clone, Copy, Debug)]
@@ -21,7 +21,7 @@ pub(crate) enum Outcome {
     New,
     /// First and last offset, and timestamp.
     Duplicate(i64, i64, i64),
-    Refused(ErrorCode),
+    Rejected(ErrorCode),
 }
 
 /// The state of a producer.
@@ -95,7 +95,7 @@ impl Oracle {
                 Event::Written(batch) => Some(batch.producer_id),
                 Event::Expired { .. } => None,
             })
-            .filter(|&id| self.known(id).is_some())
+            .filter(|&id| self.producer_state(id).is_some())
             .collect();
         ids.sort_unstable();
         ids.dedup();
@@ -103,7 +103,7 @@ impl Oracle {
     }
 
     /// A producer's state according to the whole history.
-    pub(crate) fn known(&self, producer: i64) -> Option<ProducerState> {
+    pub(crate) fn producer_state(&self, producer: i64) -> Option<ProducerState> {
         let mut known: Option<ProducerState> = None;
         for event in &self.events {
             match event {
@@ -184,8 +184,8 @@ impl Oracle {
 
     /// Returns the completed transaction at `position` and its last stable offset in the
     /// transaction index, which ignores everything written after its marker.
-    pub(crate) fn indexed(&self, number: usize) -> (Transaction, i64) {
-        let it = self.ended()[number];
+    pub(crate) fn index_entry(&self, position: usize) -> (Transaction, i64) {
+        let it = self.ended()[position];
         let marker = it.marker.unwrap();
         let open = { self.transactions() }
             .into_iter()
@@ -195,7 +195,7 @@ impl Oracle {
     }
 
     pub(crate) fn validate(&self, batch: &ProducerBatch, context: AppendContext) -> Outcome {
-        let known = self.known(batch.producer_id);
+        let known = self.producer_state(batch.producer_id);
         match self.error_or_duplicate(batch, context, known.as_ref()) {
             Ok(None) => Outcome::New,
             Ok(Some(batch)) => Outcome::Duplicate(
@@ -203,7 +203,7 @@ impl Oracle {
                 batch.last_offset,
                 batch.timestamp.as_millis(),
             ),
-            Err(code) => Outcome::Refused(code),
+            Err(code) => Outcome::Rejected(code),
         }
     }
 
@@ -222,7 +222,7 @@ impl Oracle {
                 if is_client && (base_sequence < 0 || epoch < 0) {
                     return Err(ErrorCode::InvalidRecord);
                 }
-                let (first, last) = span(batch, base_sequence);
+                let (first, last) = sequence_range(batch, base_sequence);
                 if let Some(known) = known.filter(|it| is_client && it.epoch == epoch) {
                     let recent = known.batches.iter().rev().take(WINDOW).rev();
                     let same = { recent }.find(|it| (it.0, it.1) == (first, last));
@@ -283,8 +283,8 @@ impl Oracle {
             let is_above = if pending.lowest < 0 {
                 true
             } else {
-                let ahead = (i64::from(base_sequence) - i64::from(pending.lowest)).rem_euclid(MAX);
-                ahead > 0 && ahead < MAX / 2
+                let ahead = (i64::from(base_sequence) - i64::from(pending.lowest)).rem_euclid(SEQUENCE_MODULUS);
+                ahead > 0 && ahead < SEQUENCE_MODULUS / 2
             };
             if is_above {
                 return false;
@@ -293,7 +293,7 @@ impl Oracle {
         match known {
             None => true,
             Some(known) if known.epoch == epoch => {
-                let next = newest.map_or(0, |it| (it.1 + 1).rem_euclid(MAX));
+                let next = newest.map_or(0, |it| (it.1 + 1).rem_euclid(SEQUENCE_MODULUS));
                 i64::from(base_sequence) == next
             }
             Some(known) => known.epoch == -1 || base_sequence == 0,
@@ -303,12 +303,12 @@ impl Oracle {
     /// Applies a batch that was validated as new.
     pub(crate) fn write(&mut self, batch: &ProducerBatch) {
         if let Some(pending) = self.pending.get(&batch.producer_id) {
-            let next_one =
+            let is_for_next_transaction =
                 matches!(batch.content, Content::Marker(_) | Content::EmptiedMarker { .. })
                     && pending.bump
                     && pending.epoch == batch.producer_epoch;
             let is_plain = matches!(batch.content, Content::Data { is_transactional: false, .. });
-            if !next_one && !is_plain {
+            if !is_for_next_transaction && !is_plain {
                 self.pending.remove(&batch.producer_id);
             }
         }
@@ -324,7 +324,7 @@ impl Oracle {
         bump: EpochBump,
         now: i64,
     ) -> Result<Option<u64>, ErrorCode> {
-        let known = self.known(producer);
+        let known = self.producer_state(producer);
         let current = known.as_ref().map_or(-1, |it| it.epoch);
         if epoch < current {
             return Err(ErrorCode::InvalidProducerEpoch);
@@ -342,7 +342,7 @@ impl Oracle {
                 let is_lower = if sequence < 0 || pending.lowest < 0 {
                     behind > 0
                 } else {
-                    (1..MAX / 2).contains(&behind.rem_euclid(MAX))
+                    (1..SEQUENCE_MODULUS / 2).contains(&behind.rem_euclid(SEQUENCE_MODULUS))
                 };
                 if epoch > pending.epoch || is_lower {
                     pending.lowest = sequence;
@@ -366,12 +366,12 @@ impl Oracle {
 }
 
 /// Returns the first and last sequence of a data batch.
-fn span(batch: &ProducerBatch, base_sequence: i32) -> (i64, i64) {
+fn sequence_range(batch: &ProducerBatch, base_sequence: i32) -> (i64, i64) {
     let first = i64::from(base_sequence);
     if first < 0 {
         return (first, first);
     }
-    (first, (first + batch.last_offset - batch.base_offset) % MAX)
+    (first, (first + batch.last_offset - batch.base_offset) % SEQUENCE_MODULUS)
 }
 
 fn apply_batch(known: &mut ProducerState, batch: &ProducerBatch) {
@@ -382,14 +382,14 @@ fn apply_batch(known: &mut ProducerState, batch: &ProducerBatch) {
     }
     match batch.content {
         Content::Data { base_sequence, max_timestamp, is_transactional } => {
-            let (first, last) = span(batch, base_sequence);
-            let remembered = CachedBatch {
+            let (first, last) = sequence_range(batch, base_sequence);
+            let cached = CachedBatch {
                 last_sequence: i32::try_from(last).unwrap(),
                 last_offset: batch.last_offset,
                 offset_delta: i32::try_from(batch.last_offset - batch.base_offset).unwrap(),
                 timestamp: max_timestamp,
             };
-            known.batches.push((first, last, remembered));
+            known.batches.push((first, last, cached));
             known.timestamp = max_timestamp.as_millis();
             if is_transactional {
                 known.open = known.open.or(Some(batch.base_offset));

@@ -49,17 +49,17 @@ proptest! {
     fn ps_8_a_follower_ends_in_the_leaders_state(
         verify in verify(),
         operations in operations(80),
-        cuts in prop::collection::vec(1_usize..9, 1..20),
+        append_sizes in prop::collection::vec(1_usize..9, 1..20),
     ) {
         let leader = leader(verify, &operations);
         let mut follower = ProducerStates::new(config(verify));
         let mut index = Vec::new();
         let mut rest = leader.log.as_slice();
-        for cut in cuts.iter().cycle() {
+        for size in append_sizes.iter().cycle() {
             if rest.is_empty() {
                 break;
             }
-            let (batches, remaining) = rest.split_at((*cut).min(rest.len()));
+            let (batches, remaining) = rest.split_at((*size).min(rest.len()));
             index.extend(replicate(&mut follower, batches));
             rest = remaining;
         }
@@ -98,8 +98,8 @@ proptest! {
     fn ps_12_a_rebuild_restores_the_state(
         verify in verify(),
         operations in operations(80),
-        cuts in prop::collection::vec(1_usize..9, 1..20),
-        lost in prop::collection::vec(any::<bool>(), 20),
+        append_sizes in prop::collection::vec(1_usize..9, 1..20),
+        is_corrupt in prop::collection::vec(any::<bool>(), 20),
         from in prop::sample::select(vec![ReloadFrom::Newest, ReloadFrom::OneBefore, ReloadFrom::AtMost(4), ReloadFrom::LogStart]),
     ) {
         let leader = leader(verify, &operations);
@@ -107,11 +107,11 @@ proptest! {
         let mut segments = vec![0];
         let mut states = ProducerStates::new(config(verify));
         let mut rest = leader.log.as_slice();
-        for (cut, lost) in cuts.iter().cycle().zip(lost.iter().cycle()) {
+        for (size, is_corrupt) in append_sizes.iter().cycle().zip(is_corrupt.iter().cycle()) {
             if rest.is_empty() {
                 break;
             }
-            let (batches, remaining) = rest.split_at((*cut).min(rest.len()));
+            let (batches, remaining) = rest.split_at((*size).min(rest.len()));
             replicate(&mut states, batches);
             rest = remaining;
             // Roll the segment and write its snapshot, which may be corrupt.
@@ -119,7 +119,7 @@ proptest! {
             let offset = states.snapshot_due().unwrap();
             let mut bytes = Vec::new();
             states.encode_snapshot(&mut bytes);
-            if *lost {
+            if *is_corrupt {
                 bytes.truncate(bytes.len() - 1);
             }
             files.insert(offset, bytes);

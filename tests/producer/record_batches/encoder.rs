@@ -83,7 +83,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_are_read_or_refused(
+    fn any_bytes_are_read_or_rejected(
         header in prop::collection::vec(any::<u8>(), 40),
         count in -1_i32..4,
         records in prop::collection::vec(any::<u8>(), 0..60),

@@ -4,7 +4,7 @@ use super::{altered, bytes, fix_length_and_checksum, kafka, marker_record, read,
 use kafka_coordination::producer::{RecordBatch, RecordBatchError as Error};
 
 #[test]
-fn a_batch_truncated_anywhere_is_refused() {
+fn a_batch_truncated_anywhere_is_rejected() {
     for hex in kafka::ALL {
         let bytes = bytes(hex);
         for length in 0..bytes.len() {
@@ -24,7 +24,7 @@ fn a_batch_truncated_anywhere_is_refused() {
 }
 
 #[test]
-fn any_flipped_bit_that_the_checksum_covers_is_found() {
+fn any_flipped_bit_that_the_checksum_covers_is_detected() {
     for hex in kafka::ALL {
         let good = bytes(hex);
         for bit in 21 * 8..good.len() * 8 {
@@ -48,7 +48,7 @@ fn corruption_with_a_valid_checksum_neither_panics_nor_allocates() {
         &[0x7f, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff],
         &[0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x01],
     ];
-    let (mut refused, mut taken) = (0, 0);
+    let (mut rejected, mut accepted) = (0, 0);
     for hex in kafka::ALL {
         let length = hex.len() / 2;
         for damage in DAMAGE {
@@ -57,19 +57,19 @@ fn corruption_with_a_valid_checksum_neither_panics_nor_allocates() {
                     Ok(batch) => {
                         assert!(0 <= batch.base_offset && batch.base_offset <= batch.last_offset);
                         assert!(batch.last_offset < i64::MAX);
-                        taken += 1;
+                        accepted += 1;
                     }
-                    Err(_) => refused += 1,
+                    Err(_) => rejected += 1,
                 }
             }
         }
     }
-    assert!(refused > 1000 && taken > 1000, "{refused} refused, {taken} taken");
+    assert!(rejected > 1000 && accepted > 1000, "{rejected} refused, {accepted} taken");
 }
 
 /// Each case is a byte position in the header, an invalid value for it, and the expected error.
 #[test]
-fn invalid_header_fields_are_refused() {
+fn invalid_header_fields_are_rejected() {
     let offsets =
         |base_offset, last_offset_delta| Error::Offsets { base_offset, last_offset_delta };
     let count = |count| Error::Count { count, last_offset_delta: 2, bytes: 27 };
@@ -85,8 +85,8 @@ fn invalid_header_fields_are_refused() {
         (57, &0_i32.to_be_bytes(), count(0)),
         (57, &4_i32.to_be_bytes(), count(4)),
     ];
-    for (at, other, error) in cases {
-        assert_eq!(read(&altered(kafka::IDEMPOTENT, at, other)), Err(error));
+    for (at, replacement, error) in cases {
+        assert_eq!(read(&altered(kafka::IDEMPOTENT, at, replacement)), Err(error));
     }
     let mut short = bytes(kafka::IDEMPOTENT);
     short[8..12].copy_from_slice(&48_u32.to_be_bytes());
@@ -112,7 +112,7 @@ fn an_assigned_base_offset_is_validated_too() {
 }
 
 #[test]
-fn malformed_markers_are_refused() {
+fn malformed_markers_are_rejected() {
     const COMMIT: &[u8] = &[0, 0, 0, 1];
     const VALUE: &[u8] = &[0, 0, 0, 0, 0, 15];
     let key = |needed, remaining| {
@@ -151,7 +151,7 @@ fn malformed_markers_are_refused() {
 }
 
 #[test]
-fn records_with_wrong_lengths_are_refused() {
+fn records_with_wrong_lengths_are_rejected() {
     let good = marker_record(&[0, 0, 0, 1], &[0, 0, 0, 0, 0, 15]);
     let longer = [&good[..], &[0]].concat();
     assert_eq!(read(&with_record(&longer)), Err(Error::Trailing { field: "records", count: 1 }));
@@ -176,7 +176,7 @@ fn records_with_wrong_lengths_are_refused() {
 }
 
 #[test]
-fn a_record_timestamp_that_overflows_is_refused() {
+fn a_record_timestamp_that_overflows_is_rejected() {
     let mut bytes = bytes(kafka::IDEMPOTENT);
     bytes[27..35].copy_from_slice(&(i64::MAX - 499).to_be_bytes());
     let error = Error::Timestamp { base_timestamp: i64::MAX - 499, delta: 1000 };

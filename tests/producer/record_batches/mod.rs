@@ -34,9 +34,9 @@ fn read(bytes: &[u8]) -> Result<ProducerBatch, Error> {
 }
 
 /// Returns the batch with `replacement` written at position `at`, and a corrected checksum.
-fn altered(hex: &str, at: usize, other: &[u8]) -> Vec<u8> {
+fn altered(hex: &str, at: usize, replacement: &[u8]) -> Vec<u8> {
     let mut bytes = bytes(hex);
-    bytes[at..at + other.len()].copy_from_slice(other);
+    bytes[at..at + replacement.len()].copy_from_slice(replacement);
     fix_length_and_checksum(bytes)
 }
 

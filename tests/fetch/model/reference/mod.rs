@@ -7,7 +7,7 @@ mod shard;
 pub(crate) use session::{Entry, next_epoch};
 
 use crate::model::encoding::{ResponsePartition, encode};
-use crate::model::reading::Reading;
+use crate::model::read_result::ReadResult;
 use crate::model::request::{Key, Request};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::fetch::{ContextKind, EvictionReason, FetcherKind, Profile};
@@ -235,49 +235,49 @@ impl Model {
     }
 
     /// Returns for each read result whether a response would include it now.
-    fn included(context: &Context, readings: &[(Key, Reading)], commits: bool) -> Vec<bool> {
+    fn included(context: &Context, read_results: &[(Key, ReadResult)], commits: bool) -> Vec<bool> {
         let uses_topic_ids = context.version >= 13;
         let listed = |entries: &[Entry], key: &Key| {
             entries.iter().any(|entry| entry.key.is_same(key, uses_topic_ids))
         };
         match &context.body {
-            Body::Error(_) => readings.iter().map(|_| false).collect(),
+            Body::Error(_) => read_results.iter().map(|_| false).collect(),
             Body::Sessionless(entries) | Body::Full(RequestedSession { entries, .. }) => {
-                readings.iter().map(|(key, _)| listed(entries, key)).collect()
+                read_results.iter().map(|(key, _)| listed(entries, key)).collect()
             }
             Body::Incremental(session, epoch) => {
                 let mut session = session.borrow_mut();
                 let is_current = session.epoch == *epoch;
-                let mut include = |(key, reading): &(Key, Reading)| {
+                let mut include = |(key, read_result): &(Key, ReadResult)| {
                     let entry = session.entry_mut(key);
-                    let includes = entry.is_some_and(|entry| entry.includes(reading, commits));
-                    if includes && commits && reading.records > 0 {
+                    let includes = entry.is_some_and(|entry| entry.includes(read_result, commits));
+                    if includes && commits && read_result.records > 0 {
                         session.move_to_end(key);
                     }
                     includes
                 };
-                readings.iter().map(|read| is_current && include(read)).collect()
+                read_results.iter().map(|read| is_current && include(read)).collect()
             }
         }
     }
 
     /// Returns the length of the response body plus 4.
-    pub(crate) fn response_size(context: &Context, readings: &[(Key, Reading)]) -> u64 {
-        let included = Self::included(context, readings, false);
-        let carried: Vec<ResponsePartition<'_>> = readings
+    pub(crate) fn response_size(context: &Context, read_results: &[(Key, ReadResult)]) -> u64 {
+        let included = Self::included(context, read_results, false);
+        let included_partitions: Vec<ResponsePartition<'_>> = read_results
             .iter()
             .zip(included)
             .filter(|&(_, included)| included)
-            .map(|((key, reading), _)| (key.id, Some(key.name.as_str()), key.partition, reading))
+            .map(|((key, read_result), _)| (key.id, Some(key.name.as_str()), key.partition, read_result))
             .collect();
-        4 + encode(context.version, 0, 0, &carried).len() as u64
+        4 + encode(context.version, 0, 0, &included_partitions).len() as u64
     }
 
     /// Finishes the fetch. A new session gets `offered_id`, which must be unused.
     pub(crate) fn finish(
         &mut self,
         context: &Context,
-        readings: &[(Key, Reading)],
+        read_results: &[(Key, ReadResult)],
         offered_id: i32,
         now: i64,
     ) -> Response {
@@ -286,12 +286,12 @@ impl Model {
             session_id: 0,
             throttle_time_ms: 0,
             evicted: None,
-            included: Self::included(context, readings, true),
+            included: Self::included(context, read_results, true),
         };
         match &context.body {
             Body::Error(error) => response.error = *error,
             Body::Sessionless(_) => {}
-            Body::Full(builder) => self.create(builder, readings, offered_id, now, &mut response),
+            Body::Full(builder) => self.create(builder, read_results, offered_id, now, &mut response),
             Body::Incremental(session, epoch) => {
                 let session = session.borrow();
                 response.session_id = session.id;
@@ -306,19 +306,19 @@ impl Model {
     fn create(
         &mut self,
         builder: &RequestedSession,
-        readings: &[(Key, Reading)],
+        read_results: &[(Key, ReadResult)],
         offered_id: i32,
         now: i64,
         response: &mut Response,
     ) {
         // A partition that is read twice gets one entry.
         let mut entries: Vec<Entry> = Vec::new();
-        for (key, reading) in readings {
-            let is_it = |entry: &&Entry| entry.key.is_same(key, builder.uses_topic_ids);
-            let Some(wanted) = builder.entries.iter().find(is_it) else { continue };
-            let mut entry = wanted.clone();
-            entry.high_watermark = reading.high_watermark;
-            entry.log_start = reading.log_start;
+        for (key, read_result) in read_results {
+            let is_match = |entry: &&Entry| entry.key.is_same(key, builder.uses_topic_ids);
+            let Some(requested) = builder.entries.iter().find(is_match) else { continue };
+            let mut entry = requested.clone();
+            entry.high_watermark = read_result.high_watermark;
+            entry.log_start = read_result.log_start;
             let at =
                 entries.iter().position(|entry| entry.key.is_same(key, builder.uses_topic_ids));
             match at {
@@ -335,10 +335,10 @@ impl Model {
             self.counts.refused += 1;
             return;
         }
-        let number = (self.next_shard & i32::MAX) as usize % self.shards.len();
+        let shard_index = (self.next_shard & i32::MAX) as usize % self.shards.len();
         self.next_shard = self.next_shard.wrapping_add(1);
-        let ids = self.ids(number);
-        let shard = &mut self.shards[number];
+        let ids = self.ids(shard_index);
+        let shard = &mut self.shards[shard_index];
         let is_privileged = builder.fetcher == FetcherKind::Follower;
         let Ok(evicted) = shard.try_evict(is_privileged, entries.len() as i64, now) else {
             self.counts.refused += 1;
@@ -354,7 +354,7 @@ impl Model {
         }
         assert!(
             (ids.0..ids.1).contains(&offered_id) && shard.find(offered_id).is_none(),
-            "shard {number} cannot issue the id {offered_id}"
+            "shard {shard_index} cannot issue the id {offered_id}"
         );
         let session = Rc::new(RefCell::new(Session {
             id: offered_id,

@@ -1,8 +1,8 @@
 //! One session, as a list with linear search.
 
-use crate::model::reading::Reading;
+use crate::model::read_result::ReadResult;
 use crate::model::request::{Key, Request};
-use crate::model::universe::{NameMap, look_up};
+use crate::model::topic_set::{NameMap, look_up};
 use kafka_coordination::fetch::{FetchParams, FetcherKind, Profile};
 
 /// A partition of a session.
@@ -22,7 +22,7 @@ impl Entry {
         let mut entry = Self {
             key: key.clone(),
             is_resolved: true,
-            params: stored(params),
+            params: normalize_epochs(params),
             high_watermark: -1,
             log_start: -1,
         };
@@ -52,30 +52,30 @@ impl Entry {
     }
 
     /// Whether a response includes the read result. If `commits`, caches its offsets as reported.
-    pub(crate) fn includes(&mut self, reading: &Reading, commits: bool) -> bool {
-        let mut includes = reading.records > 0;
-        if self.high_watermark != reading.high_watermark {
+    pub(crate) fn includes(&mut self, read_result: &ReadResult, commits: bool) -> bool {
+        let mut includes = read_result.records > 0;
+        if self.high_watermark != read_result.high_watermark {
             includes = true;
             if commits {
-                self.high_watermark = reading.high_watermark;
+                self.high_watermark = read_result.high_watermark;
             }
         }
-        if self.log_start != reading.log_start {
+        if self.log_start != read_result.log_start {
             includes = true;
             if commits {
-                self.log_start = reading.log_start;
+                self.log_start = read_result.log_start;
             }
         }
-        if reading.has_preferred_replica {
+        if read_result.has_preferred_replica {
             includes = true;
         }
-        if reading.error.code() != 0 {
+        if read_result.error.code() != 0 {
             includes = true;
             if commits {
                 self.high_watermark = -1;
             }
         }
-        if reading.has_diverging_epoch {
+        if read_result.has_diverging_epoch {
             includes = true;
         }
         includes
@@ -83,7 +83,7 @@ impl Entry {
 }
 
 /// Normalizes negative epochs to `None`.
-fn stored(params: FetchParams) -> FetchParams {
+fn normalize_epochs(params: FetchParams) -> FetchParams {
     FetchParams {
         leader_epoch: params.leader_epoch.filter(|&epoch| epoch >= 0),
         last_fetched_epoch: params.last_fetched_epoch.filter(|&epoch| epoch >= 0),
@@ -95,10 +95,10 @@ fn stored(params: FetchParams) -> FetchParams {
 /// last parameters. Returns the number of new entries.
 pub(crate) fn put_all(entries: &mut Vec<Entry>, request: &Request) -> usize {
     let before = entries.len();
-    for (key, params) in &request.wanted {
-        let is_it = |entry: &&mut Entry| entry.key.is_same(key, request.uses_topic_ids());
-        match entries.iter_mut().find(is_it) {
-            Some(entry) => entry.params = stored(*params),
+    for (key, params) in &request.requested {
+        let is_match = |entry: &&mut Entry| entry.key.is_same(key, request.uses_topic_ids());
+        match entries.iter_mut().find(is_match) {
+            Some(entry) => entry.params = normalize_epochs(*params),
             None => entries.push(Entry::new(key, *params, request)),
         }
     }

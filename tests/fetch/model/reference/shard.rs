@@ -14,7 +14,7 @@ pub(crate) type EvictionKey = (bool, i64, i32);
 
 /// Kafka's three sorted maps for eviction, reduced to their keys.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Orders {
+pub(crate) struct EvictionMaps {
     pub(crate) last_used: BTreeSet<(i64, i32)>,
     pub(crate) evictable_by_all: BTreeSet<EvictionKey>,
     pub(crate) evictable_by_privileged: BTreeSet<EvictionKey>,
@@ -26,7 +26,7 @@ pub(crate) struct Shard {
     pub(crate) max_entries: usize,
     pub(crate) eviction_ms: i64,
     pub(crate) sessions: Vec<SharedSession>,
-    pub(crate) orders: Orders,
+    pub(crate) eviction_maps: EvictionMaps,
     pub(crate) partitions: i64,
 }
 
@@ -41,7 +41,7 @@ impl Shard {
             max_entries,
             eviction_ms,
             sessions: Vec::new(),
-            orders: Orders {
+            eviction_maps: EvictionMaps {
                 last_used: BTreeSet::new(),
                 evictable_by_all: BTreeSet::new(),
                 evictable_by_privileged: BTreeSet::new(),
@@ -51,43 +51,43 @@ impl Shard {
     }
 
     pub(crate) fn find(&self, id: i32) -> Option<SharedSession> {
-        let is_it = |session: &&SharedSession| session.borrow().id == id;
-        self.sessions.iter().find(is_it).map(Rc::clone)
+        let is_match = |session: &&SharedSession| session.borrow().id == id;
+        self.sessions.iter().find(is_match).map(Rc::clone)
     }
 
     pub(crate) fn touch(&mut self, session: &SharedSession, now: i64) {
         let mut session = session.borrow_mut();
-        self.orders.last_used.remove(&(session.last_used, session.id));
+        self.eviction_maps.last_used.remove(&(session.last_used, session.id));
         session.last_used = now;
-        self.orders.last_used.insert((now, session.id));
+        self.eviction_maps.last_used.insert((now, session.id));
         if session.cached_size != -1 {
             let old = (session.is_privileged(), session.cached_size, session.id);
-            self.orders.evictable_by_privileged.remove(&old);
-            self.orders.evictable_by_all.remove(&old);
+            self.eviction_maps.evictable_by_privileged.remove(&old);
+            self.eviction_maps.evictable_by_all.remove(&old);
             self.partitions -= session.cached_size;
         }
         session.cached_size = session.entries.len() as i64;
         let new = (session.is_privileged(), session.cached_size, session.id);
         let is_old = exceeds(self.eviction_ms, session.created, now);
         if !session.is_privileged() || is_old {
-            self.orders.evictable_by_privileged.insert(new);
+            self.eviction_maps.evictable_by_privileged.insert(new);
         }
         if is_old {
-            self.orders.evictable_by_all.insert(new);
+            self.eviction_maps.evictable_by_all.insert(new);
         }
         self.partitions += session.cached_size;
     }
 
     /// Removes a session. Returns whether it existed.
     pub(crate) fn remove(&mut self, id: i32) -> bool {
-        let is_it = |session: &SharedSession| session.borrow().id == id;
-        let Some(at) = self.sessions.iter().position(is_it) else { return false };
+        let is_match = |session: &SharedSession| session.borrow().id == id;
+        let Some(at) = self.sessions.iter().position(is_match) else { return false };
         let session = self.sessions.remove(at);
         let session = session.borrow();
         let eviction_key = (session.is_privileged(), session.cached_size, id);
-        self.orders.last_used.remove(&(session.last_used, id));
-        self.orders.evictable_by_all.remove(&eviction_key);
-        self.orders.evictable_by_privileged.remove(&eviction_key);
+        self.eviction_maps.last_used.remove(&(session.last_used, id));
+        self.eviction_maps.evictable_by_all.remove(&eviction_key);
+        self.eviction_maps.evictable_by_privileged.remove(&eviction_key);
         self.partitions -= session.cached_size;
         true
     }
@@ -103,14 +103,14 @@ impl Shard {
         if self.sessions.len() < self.max_entries {
             return Ok(None);
         }
-        let &(last_used, id) = self.orders.last_used.first().ok_or(())?;
+        let &(last_used, id) = self.eviction_maps.last_used.first().ok_or(())?;
         if exceeds(self.eviction_ms, last_used, now) {
             return Ok(Some((id, EvictionReason::Stale)));
         }
         let evictable = if is_privileged {
-            &self.orders.evictable_by_privileged
+            &self.eviction_maps.evictable_by_privileged
         } else {
-            &self.orders.evictable_by_all
+            &self.eviction_maps.evictable_by_all
         };
         let &least = evictable.first().ok_or(())?;
         if (is_privileged, size, 0) < least {

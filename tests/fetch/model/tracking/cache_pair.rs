@@ -7,11 +7,11 @@ use super::fetcher::{
 };
 use super::log::{FOLLOWERS, FollowerProgress, Log};
 use super::progress::Progress;
-use super::read::{FetchOrigin, Outcome, Pass};
+use super::read::{FetchOrigin, Outcome, ReadPass};
 use super::rule::Rule;
-use super::world::{Event, World};
+use super::broker_state::{Event, BrokerState};
 use crate::model::driver::visit;
-use crate::model::reading::Reading;
+use crate::model::read_result::ReadResult;
 use crate::model::request::{Key, Request};
 use kafka_coordination::fetch::{
     CacheConfig, CacheState, CachedPartition, Change, ChangeTracking, ContextKind, FetchAnswer,
@@ -24,7 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 
 /// The result of a comparison. The error describes how the two caches differ.
-pub(crate) type Difference = Result<(), String>;
+pub(crate) type Comparison = Result<(), String>;
 
 /// One of the two caches, and the follower progress that its broker has recorded.
 struct Side {
@@ -37,7 +37,7 @@ struct Side {
 
 /// A delayed fetch.
 struct DelayedFetch {
-    identity: FetchOrigin,
+    origin: FetchOrigin,
     fetcher: usize,
     session_id: i32,
     epoch: i32,
@@ -49,7 +49,7 @@ struct DelayedFetch {
 
 /// The two caches, the simulated broker and its fetchers.
 pub(crate) struct CachePair {
-    world: World,
+    broker_state: BrokerState,
     full: Side,
     tracked: Side,
     fetchers: Vec<Fetcher>,
@@ -84,18 +84,18 @@ impl Side {
 
     fn read(
         &mut self,
-        world: &World,
-        identity: FetchOrigin,
+        broker_state: &BrokerState,
+        origin: FetchOrigin,
         context: &FetchContext,
         max_bytes: i64,
-    ) -> Pass {
+    ) -> ReadPass {
         let visited = visit(&mut self.cache, context);
         self.visits += visited.len();
-        Pass::new(world, identity, visited, max_bytes)
+        ReadPass::new(broker_state, origin, visited, max_bytes)
     }
 }
 
-fn equal<T: PartialEq + Debug>(what: &str, full: &T, tracked: &T) -> Difference {
+fn equal<T: PartialEq + Debug>(what: &str, full: &T, tracked: &T) -> Comparison {
     if full == tracked {
         return Ok(());
     }
@@ -105,7 +105,7 @@ fn equal<T: PartialEq + Debug>(what: &str, full: &T, tracked: &T) -> Difference 
 impl CachePair {
     pub(crate) fn new(disabled: Option<Rule>) -> Self {
         Self {
-            world: World::new(),
+            broker_state: BrokerState::new(),
             full: Side::new(ChangeTracking::Off),
             tracked: Side::new(ChangeTracking::On),
             fetchers: (0..FETCHERS).map(Fetcher::new).collect(),
@@ -122,7 +122,7 @@ impl CachePair {
         (self.full.visits, self.tracked.visits)
     }
 
-    pub(crate) fn run(&mut self, operations: &[TimedOperation]) -> Difference {
+    pub(crate) fn run(&mut self, operations: &[TimedOperation]) -> Comparison {
         for (step, (ms, operation)) in operations.iter().enumerate() {
             self.now += ms;
             self.step(operation)
@@ -136,7 +136,7 @@ impl CachePair {
         Monotonic::from_millis(self.now)
     }
 
-    fn step(&mut self, operation: &Operation) -> Difference {
+    fn step(&mut self, operation: &Operation) -> Comparison {
         match operation {
             Operation::Fetch(plan) => self.fetch(plan),
             Operation::Event(event) => self.apply_event(*event),
@@ -149,7 +149,7 @@ impl CachePair {
         }
     }
 
-    fn expire(&mut self, at: usize, end: End) -> Difference {
+    fn expire(&mut self, at: usize, end: End) -> Comparison {
         let waiting = self.waiting.remove(at);
         let passes = self.read(&waiting);
         self.complete(waiting, &passes, end)
@@ -162,8 +162,8 @@ impl CachePair {
 
     fn request(&mut self, plan: &FetchPlan) -> Request {
         let fetcher = &mut self.fetchers[plan.fetcher];
-        if let Some(how) = plan.renews {
-            fetcher.renew(&self.world, how);
+        if let Some(how) = plan.origin_change {
+            fetcher.change_origin(&self.broker_state, how);
         }
         if plan.restarts {
             fetcher.restart();
@@ -171,11 +171,11 @@ impl CachePair {
         if fetcher.metadata.is_full() {
             fetcher.by_id = plan.by_id;
         }
-        let mut wanted = Vec::new();
+        let mut requested = Vec::new();
         if plan.advances {
             for (key, offset) in core::mem::take(&mut fetcher.next) {
                 fetcher.set_offset(&key, offset);
-                let epoch = self.world.logs.get(&(key.name.clone(), key.partition));
+                let epoch = self.broker_state.logs.get(&(key.name.clone(), key.partition));
                 let params = kafka_coordination::fetch::FetchParams {
                     fetch_offset: offset,
                     log_start_offset: -1,
@@ -185,45 +185,45 @@ impl CachePair {
                         .map(|log| log.leader_epoch)
                         .filter(|_| offset % 2 == 0),
                 };
-                wanted.push((key, params));
+                requested.push((key, params));
             }
         }
-        for it in &plan.wanted {
-            let key = key(&self.world, it.topic, it.partition);
-            let offset = offset(&self.world, fetcher, &key, it.offset);
+        for it in &plan.requested {
+            let key = key(&self.broker_state, it.topic, it.partition);
+            let offset = offset(&self.broker_state, fetcher, &key, it.offset);
             fetcher.set_offset(&key, offset);
-            let params = params(&self.world, &key, offset, it);
-            wanted.push((key, params));
+            let params = params(&self.broker_state, &key, offset, it);
+            requested.push((key, params));
         }
         let forgotten: Vec<Key> = plan
             .forgotten
             .iter()
-            .map(|&(topic, partition)| key(&self.world, topic, partition))
+            .map(|&(topic, partition)| key(&self.broker_state, topic, partition))
             .collect();
         for key in &forgotten {
             fetcher.forget(key);
         }
-        let identity = self.fetchers[plan.sender.unwrap_or(plan.fetcher)].identity;
+        let origin = self.fetchers[plan.sender.unwrap_or(plan.fetcher)].origin;
         let fetcher = &self.fetchers[plan.fetcher];
         Request {
             version: if fetcher.by_id { 17 } else { 12 },
             metadata: fetcher.metadata,
-            fetcher: identity.kind(),
-            profile: identity.profile(),
+            fetcher: origin.kind(),
+            profile: origin.profile(),
             principal: 0,
-            wanted,
+            requested,
             forgotten,
-            names: crate::model::universe::NO_TOPICS,
+            names: crate::model::topic_set::NO_TOPICS,
         }
     }
 
-    fn fetch(&mut self, plan: &FetchPlan) -> Difference {
+    fn fetch(&mut self, plan: &FetchPlan) -> Comparison {
         let at = self.waiting.iter().position(|it| it.fetcher == plan.fetcher);
-        if let (Some(at), false) = (at, plan.overtakes) {
+        if let (Some(at), false) = (at, plan.supersedes) {
             self.expire(at, End::Respond)?;
         }
         let request = self.request(plan);
-        let identity = self.fetchers[plan.sender.unwrap_or(plan.fetcher)].identity;
+        let origin = self.fetchers[plan.sender.unwrap_or(plan.fetcher)].origin;
         let before = self.tracked.cache.export();
         self.record_quiet_times(&request);
         self.has_foreign_request |= plan.sender.is_some();
@@ -245,7 +245,7 @@ impl CachePair {
             _ => fetcher.metadata = FetchMetadata::INITIAL,
         }
         let waiting = DelayedFetch {
-            identity,
+            origin,
             fetcher: plan.fetcher,
             session_id: full.session_id(),
             epoch: FetchMetadata::next_epoch(request.metadata.epoch),
@@ -255,17 +255,17 @@ impl CachePair {
             max_bytes: plan.max_bytes,
         };
         let passes = self.read(&waiting);
-        self.record(identity, &passes)?;
+        self.record(origin, &passes)?;
         let waits = plan.waits && !self.is_reimported();
-        if Self::is_due(&waiting, &passes, waits)? || self.is_reimported() {
-            if let Some(event) = plan.during {
+        if Self::can_complete(&waiting, &passes, waits)? || self.is_reimported() {
+            if let Some(event) = plan.event_before_response {
                 self.apply_event(event)?;
             }
             self.complete(waiting, &passes, plan.end)?;
         } else {
             self.waiting.push(waiting);
         }
-        if self.disabled == Some(Rule::E9) && plan.end != End::Respond {
+        if self.disabled == Some(Rule::ListedInRequest) && plan.end != End::Respond {
             self.clear_marks_of_request(&request, &before);
         }
         Ok(())
@@ -273,11 +273,11 @@ impl CachePair {
 
     fn begin(&mut self, request: &Request) -> (FetchContext, FetchContext) {
         let now = self.now();
-        let world = &self.world;
-        let names = |id| world.name_of(id);
+        let broker_state = &self.broker_state;
+        let names = |id| broker_state.name_of(id);
         let full = request.begin_with(&mut self.full.cache, &names, now);
         let mut request = request.clone();
-        if self.disabled == Some(Rule::E10) {
+        if self.disabled == Some(Rule::ProfileChange) {
             request.profile = Profile { read_committed: true, host: 0 };
         }
         let tracked = request.begin_with(&mut self.tracked.cache, &names, now);
@@ -288,7 +288,7 @@ impl CachePair {
     /// into the follower's progress, before the tracked cache discards that time.
     fn record_quiet_time(&mut self, session_id: i32, key: &Key) {
         let Some(&broker) = self.owners.get(&session_id) else { return };
-        let log = self.world.logs.get(&(key.name.clone(), key.partition));
+        let log = self.broker_state.logs.get(&(key.name.clone(), key.partition));
         let Side { cache, progress, .. } = &mut self.tracked;
         let at = cache.quiet_at(session_id, key.id, &key.name, key.partition);
         if let (Some(at), Some(log)) = (at, log) {
@@ -301,7 +301,7 @@ impl CachePair {
     fn record_quiet_times(&mut self, request: &Request) {
         let session_id = request.metadata.session_id;
         if request.metadata.is_full() {
-            let logs = self.world.logs.iter();
+            let logs = self.broker_state.logs.iter();
             let keys = logs.map(|((name, partition), log)| Key {
                 id: log.topic_id,
                 name: name.clone(),
@@ -311,15 +311,15 @@ impl CachePair {
                 self.record_quiet_time(session_id, &key);
             }
         }
-        for key in request.wanted.iter().map(|(key, _)| key).chain(&request.forgotten) {
+        for key in request.requested.iter().map(|(key, _)| key).chain(&request.forgotten) {
             self.record_quiet_time(session_id, key);
         }
     }
 
-    fn read(&mut self, waiting: &DelayedFetch) -> (Pass, Pass) {
-        let (world, identity, max_bytes) = (&self.world, waiting.identity, waiting.max_bytes);
-        let full = self.full.read(world, identity, &waiting.full, max_bytes);
-        let tracked = self.tracked.read(world, identity, &waiting.tracked, max_bytes);
+    fn read(&mut self, waiting: &DelayedFetch) -> (ReadPass, ReadPass) {
+        let (broker_state, origin, max_bytes) = (&self.broker_state, waiting.origin, waiting.max_bytes);
+        let full = self.full.read(broker_state, origin, &waiting.full, max_bytes);
+        let tracked = self.tracked.read(broker_state, origin, &waiting.tracked, max_bytes);
         for outcome in &tracked.outcomes {
             self.record_quiet_time(waiting.session_id, &outcome.visited.key);
         }
@@ -327,8 +327,8 @@ impl CachePair {
     }
 
     /// Records a follower's progress, as the leader does at the first read of its fetch.
-    fn record(&mut self, identity: FetchOrigin, passes: &(Pass, Pass)) -> Difference {
-        let FetchOrigin::Follower { broker, .. } = identity else {
+    fn record(&mut self, origin: FetchOrigin, passes: &(ReadPass, ReadPass)) -> Comparison {
+        let FetchOrigin::Follower { broker, .. } = origin else {
             return Ok(());
         };
         for (side, pass) in [(&mut self.full, &passes.0), (&mut self.tracked, &passes.1)] {
@@ -341,21 +341,21 @@ impl CachePair {
             }
         }
         // Followers that may rejoin the ISR are checked with each of their fetches.
-        let candidates = |pass: &Pass| -> Vec<Key> {
+        let candidates = |pass: &ReadPass| -> Vec<Key> {
             let outcomes = pass.outcomes.iter();
             let candidates = outcomes.filter(|outcome| {
                 let offset = outcome.visited.params.fetch_offset;
-                let is_there = offset >= outcome.reading.high_watermark;
-                outcome.revisit.is_out_of_sync && outcome.leader_log_end.is_some() && is_there
+                let has_reached_hwm = offset >= outcome.read_result.high_watermark;
+                outcome.revisit.is_out_of_sync && outcome.leader_log_end.is_some() && has_reached_hwm
             });
             candidates.map(|outcome| outcome.visited.key.clone()).collect()
         };
         equal("ISR candidates", &candidates(&passes.0), &candidates(&passes.1))
     }
 
-    fn is_due(waiting: &DelayedFetch, passes: &(Pass, Pass), waits: bool) -> Result<bool, String> {
-        let due = |pass: &Pass, context: &FetchContext| {
-            pass.is_due(context.partition_count(), waiting.min_bytes, waits)
+    fn can_complete(waiting: &DelayedFetch, passes: &(ReadPass, ReadPass), waits: bool) -> Result<bool, String> {
+        let due = |pass: &ReadPass, context: &FetchContext| {
+            pass.can_complete(context.partition_count(), waiting.min_bytes, waits)
         };
         let (full, tracked) = (due(&passes.0, &waiting.full), due(&passes.1, &waiting.tracked));
         equal("completion", &full, &tracked)?;
@@ -363,7 +363,7 @@ impl CachePair {
     }
 
     /// Completes a fetch on both caches, and compares the responses and their sizes.
-    fn complete(&mut self, waiting: DelayedFetch, passes: &(Pass, Pass), end: End) -> Difference {
+    fn complete(&mut self, waiting: DelayedFetch, passes: &(ReadPass, ReadPass), end: End) -> Comparison {
         let now = self.now();
         let DelayedFetch { full, tracked, .. } = waiting;
         let kind = full.kind();
@@ -389,7 +389,7 @@ impl CachePair {
         let fetcher = &mut self.fetchers[waiting.fetcher];
         if kind == ContextKind::Full && response.session_id != 0 && end == End::Respond {
             fetcher.metadata = FetchMetadata::new_incremental(response.session_id);
-            if let FetchOrigin::Follower { broker, .. } = waiting.identity {
+            if let FetchOrigin::Follower { broker, .. } = waiting.origin {
                 self.owners.insert(response.session_id, broker);
             }
             self.handle_eviction(&response);
@@ -423,17 +423,17 @@ impl CachePair {
         side: &Side,
         disabled: Option<Rule>,
         context: &FetchContext,
-        pass: &'a Pass,
+        pass: &'a ReadPass,
     ) -> Vec<(PartitionRead, &'a Outcome)> {
         let mut slots = side.cache.slots(context);
         let reads = pass.outcomes.iter().filter_map(|outcome| {
             let key = &outcome.visited.key;
-            let read = outcome.reading.at(slots.find(key.id, &key.name, key.partition)?);
+            let read = outcome.read_result.to_read(slots.find(key.id, &key.name, key.partition)?);
             let revisit = outcome.revisit;
-            let is_revisited = (revisit.is_withheld && disabled != Some(Rule::R1Withheld))
+            let is_revisited = (revisit.is_withheld && disabled != Some(Rule::DataWithheld))
                 || (revisit.is_throttled
-                    && !matches!(disabled, Some(Rule::R1Withheld | Rule::E13)))
-                || (revisit.is_out_of_sync && disabled != Some(Rule::R6));
+                    && !matches!(disabled, Some(Rule::DataWithheld | Rule::ThrottleLifted)))
+                || (revisit.is_out_of_sync && disabled != Some(Rule::OutOfSync));
             Some((if is_revisited { read.with_revisit() } else { read }, outcome))
         });
         reads.collect()
@@ -441,15 +441,15 @@ impl CachePair {
 
     /// Applies an event: marks the partitions, changes the broker's state, and then tries to
     /// complete the affected delayed fetches.
-    fn apply_event(&mut self, event: Event) -> Difference {
+    fn apply_event(&mut self, event: Event) -> Comparison {
         let mut notified = BTreeSet::new();
         let mut expected = BTreeSet::new();
-        for mark in self.world.marks(event) {
-            let is_made = self.disabled != Some(mark.rule);
+        for mark in self.broker_state.marks(event) {
+            let is_enabled = self.disabled != Some(mark.rule);
             let Some((id, name, partition)) = mark.partition else {
                 let all = 0..self.waiting.len();
                 expected.extend(all.clone());
-                if is_made {
+                if is_enabled {
                     self.tracked.cache.mark_all();
                     notified.extend(all);
                 }
@@ -457,12 +457,12 @@ impl CachePair {
             };
             let key = Key { id, name, partition };
             expected.extend(self.affected_fetches(&key, mark.change));
-            if is_made {
+            if is_enabled {
                 notified.extend(self.mark(&key, mark.change)?);
             }
         }
-        let before = self.world.logs.clone();
-        self.world.apply(event);
+        let before = self.broker_state.logs.clone();
+        self.broker_state.apply(event);
         self.restart_progress(&before);
         if matches!(event, Event::RemoteReady(..)) {
             // The remote tier itself wakes the fetches that wait for it.
@@ -475,7 +475,7 @@ impl CachePair {
         for at in expected.into_iter().rev() {
             let waiting = self.waiting.remove(at);
             let passes = self.read(&waiting);
-            if Self::is_due(&waiting, &passes, true)? {
+            if Self::can_complete(&waiting, &passes, true)? {
                 self.complete(waiting, &passes, End::Respond)?;
             } else {
                 self.waiting.insert(at, waiting);
@@ -488,15 +488,15 @@ impl CachePair {
     fn affected_fetches(&self, key: &Key, change: Change) -> Vec<usize> {
         let state = self.full.cache.export();
         let is_affected = |waiting: &DelayedFetch| {
-            let is_of_interest = match (change, waiting.identity) {
-                (Change::Appended | Change::FollowerState, identity) => {
-                    identity.kind() == FetcherKind::Follower
+            let is_of_interest = match (change, waiting.origin) {
+                (Change::Appended | Change::FollowerState, origin) => {
+                    origin.kind() == FetcherKind::Follower
                 }
                 (Change::LastStableOffset, FetchOrigin::Consumer { read_committed, .. }) => {
                     read_committed
                 }
-                (Change::LastStableOffset | Change::ReplicaSelection, identity) => {
-                    identity.kind() == FetcherKind::Consumer
+                (Change::LastStableOffset | Change::ReplicaSelection, origin) => {
+                    origin.kind() == FetcherKind::Consumer
                 }
                 _ => true,
             };
@@ -520,7 +520,7 @@ impl CachePair {
         if ids.len() != marked.len() {
             return Err(format!("one mark reports a session twice: {marked:?}"));
         }
-        let end = self.world.logs.get(&(key.name.clone(), key.partition)).map(|log| log.end);
+        let end = self.broker_state.logs.get(&(key.name.clone(), key.partition)).map(|log| log.end);
         for it in &marked {
             let owner = self.owners.get(&it.session_id).copied();
             let (Some(at), Some(broker), Some(end)) = (it.quiet_at, owner, end) else { continue };
@@ -529,21 +529,21 @@ impl CachePair {
         }
         let sessions = self.tracked.cache.export().sessions;
         let epoch_of = |id| sessions.iter().find(|it| it.id == id).map(|it| it.epoch);
-        let is_woken = |waiting: &DelayedFetch| {
+        let is_notified = |waiting: &DelayedFetch| {
             let mut marked = marked.iter().filter(|it| it.is_waiting);
             marked.any(|it| it.session_id == waiting.session_id)
                 && epoch_of(waiting.session_id) == Some(waiting.epoch)
         };
         let waiting = self.waiting.iter().enumerate();
-        Ok(waiting.filter(|(_, it)| is_woken(it)).map(|(at, _)| at).collect())
+        Ok(waiting.filter(|(_, it)| is_notified(it)).map(|(at, _)| at).collect())
     }
 
     /// Resets the follower progress of each partition that has a new log or a new leader epoch.
     fn restart_progress(&mut self, before: &BTreeMap<(String, i32), Log>) {
         let id = |log: Option<&Log>| log.map(|log| (log.topic_id, log.leader_epoch));
-        let keys: BTreeSet<_> = before.keys().chain(self.world.logs.keys()).collect();
+        let keys: BTreeSet<_> = before.keys().chain(self.broker_state.logs.keys()).collect();
         for index in keys {
-            let log = self.world.logs.get(index);
+            let log = self.broker_state.logs.get(index);
             if id(log) == id(before.get(index)) {
                 continue;
             }
@@ -560,9 +560,9 @@ impl CachePair {
         }
     }
 
-    fn compare(&self) -> Difference {
+    fn compare(&self) -> Comparison {
         let (full, tracked) = (self.full.cache.export(), self.tracked.cache.export());
-        let profiles_differ = self.disabled == Some(Rule::E10);
+        let profiles_differ = self.disabled == Some(Rule::ProfileChange);
         equal(
             "state",
             &without_tracking_fields(&full, profiles_differ),
@@ -586,7 +586,7 @@ impl CachePair {
                 let cache = &self.tracked.cache;
                 let at = cache.quiet_at(session.id, it.topic_id, name, it.partition);
                 let index = (name.to_owned(), it.partition);
-                if let (Some(at), Some(log)) = (at, self.world.logs.get(&index)) {
+                if let (Some(at), Some(log)) = (at, self.broker_state.logs.get(&index)) {
                     let key = (broker, index.0, index.1);
                     progress.entry(key).or_default().was_quiet(log.end, at.as_millis());
                 }
@@ -596,20 +596,20 @@ impl CachePair {
     }
 
     /// Clears the marks in the tracked session that only the disabled rule retains.
-    fn clear_marks_of_disabled_rule(&mut self, session_id: i32, answered: &[(Key, PartitionRead)]) {
+    fn clear_marks_of_disabled_rule(&mut self, session_id: i32, reads: &[(Key, PartitionRead)]) {
         let rule = self.disabled;
-        let is_kept_by_it = |session: &SessionState, it: &CachedPartition| {
-            let read = answered.iter().find(|(key, _)| matches_key(session, it, key));
+        let is_retained_by_rule = |session: &SessionState, it: &CachedPartition| {
+            let read = reads.iter().find(|(key, _)| matches_key(session, it, key));
             let Some((_, read)) = read else { return false };
             match retention(it.reported, read) {
-                Some(Retention::Data) => rule == Some(Rule::R1Returned) && !read.is_revisited(),
-                Some(Retention::Error) => rule == Some(Rule::R2),
-                Some(Retention::Redirect) => rule == Some(Rule::R3),
-                None => rule == Some(Rule::R5),
+                Some(Retention::Data) => rule == Some(Rule::RecordsReturned) && !read.is_revisited(),
+                Some(Retention::Error) => rule == Some(Rule::ErrorResponse),
+                Some(Retention::Redirect) => rule == Some(Rule::Redirect),
+                None => rule == Some(Rule::MarkedAfterVisit),
                 _ => false,
             }
         };
-        self.clear_marks(session_id, is_kept_by_it);
+        self.clear_marks(session_id, is_retained_by_rule);
     }
 
     /// Clears the marks that a request without a response has set by listing partitions.
@@ -617,7 +617,7 @@ impl CachePair {
         let session_id = request.metadata.session_id;
         let Some(old) = before.sessions.iter().find(|it| it.id == session_id) else { return };
         self.clear_marks(session_id, |session, it| {
-            let is_listed = request.wanted.iter().any(|(key, _)| matches_key(session, it, key));
+            let is_listed = request.requested.iter().any(|(key, _)| matches_key(session, it, key));
             let was_changed = old.partitions.iter().any(|old| {
                 old.is_changed
                     && (&old.topic_id, &old.topic, old.partition)
@@ -636,8 +636,8 @@ impl CachePair {
         for session in state.sessions.iter_mut().filter(|it| it.id == session_id) {
             let forgotten: Vec<bool> =
                 session.partitions.iter().map(|it| which(session, it)).collect();
-            for (partition, is_forgotten) in session.partitions.iter_mut().zip(forgotten) {
-                partition.is_changed &= !is_forgotten;
+            for (partition, is_cleared) in session.partitions.iter_mut().zip(forgotten) {
+                partition.is_changed &= !is_cleared;
             }
         }
         self.tracked.cache = FetchCache::import(config(ChangeTracking::On), &state).unwrap();
@@ -645,7 +645,7 @@ impl CachePair {
 }
 
 /// The partitions of a response: key, read result, and the next fetch offset.
-type ResponsePartitions = Vec<(Key, Reading, Option<i64>)>;
+type ResponsePartitions = Vec<(Key, ReadResult, Option<i64>)>;
 
 impl Side {
     fn respond(
@@ -660,15 +660,15 @@ impl Side {
             return (self.cache.throttle(context, 100), Vec::new(), Vec::new());
         }
         let response = self.cache.finish(context, &mut reads, &mut self.random, now);
-        let carried = reads.iter().zip(&outcomes).filter(|(read, _)| read.is_included());
-        let carried = carried.map(|(_, outcome)| {
+        let included_partitions = reads.iter().zip(&outcomes).filter(|(read, _)| read.is_included());
+        let included_partitions = included_partitions.map(|(_, outcome)| {
             let next = (outcome.records > 0)
                 .then(|| outcome.visited.params.fetch_offset + outcome.records);
-            (outcome.visited.key.clone(), outcome.reading, next)
+            (outcome.visited.key.clone(), outcome.read_result, next)
         });
-        let carried = carried.collect();
+        let included_partitions = included_partitions.collect();
         let keys = outcomes.iter().map(|outcome| outcome.visited.key.clone());
-        (response, carried, keys.zip(reads).collect())
+        (response, included_partitions, keys.zip(reads).collect())
     }
 }
 

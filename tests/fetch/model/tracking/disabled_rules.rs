@@ -2,7 +2,7 @@
 //! caches must detect that, or it would prove nothing about the rule.
 
 use super::rule::Rule;
-use super::{CachePair, FEW, operations};
+use super::{CachePair, FEW_TOPICS, operations};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::fetch::{
     CacheConfig, FetchCache, FetchParams, FetcherKind, PartitionRead, Reported, Retention, Slot,
@@ -12,13 +12,13 @@ use proptest::strategy::{Strategy, ValueTree};
 use proptest::test_runner::TestRunner;
 
 /// The number of random runs within which a disabled rule must be detected.
-const LISTS: usize = 400;
+const RUNS: usize = 400;
 
 /// Returns the first difference between the two caches with the rule disabled, if there is one.
 fn difference_without(rule: Rule, lists: usize) -> Option<String> {
     let mut runner = TestRunner::deterministic();
     (0..lists).find_map(|_| {
-        let operations = operations(FEW, 150).new_tree(&mut runner).unwrap().current();
+        let operations = operations(FEW_TOPICS, 150).new_tree(&mut runner).unwrap().current();
         CachePair::new(Some(rule)).run(&operations).err()
     })
 }
@@ -28,33 +28,33 @@ macro_rules! detects_disabled_rules {
         #[test]
         fn $test() {
             assert!(
-                difference_without(Rule::$rule, LISTS).is_some(),
-                "no difference in {LISTS} lists of operations"
+                difference_without(Rule::$rule, RUNS).is_some(),
+                "no difference in {RUNS} lists of operations"
             );
         }
     )*};
 }
 
 detects_disabled_rules! {
-    disabling_rule_e1_is_detected: E1;
-    disabling_rule_e2_is_detected: E2;
-    disabling_rule_e3_is_detected: E3;
-    disabling_rule_e4_is_detected: E4;
-    disabling_rule_e5_is_detected: E5;
-    disabling_rule_e6_is_detected: E6;
-    disabling_rule_e7_is_detected: E7;
-    disabling_rule_e8_is_detected: E8;
-    disabling_rule_e9_is_detected: E9;
-    disabling_rule_e10_is_detected: E10;
-    disabling_rule_e11_is_detected: E11;
-    disabling_rule_e12_is_detected: E12;
-    disabling_rule_e13_is_detected: E13;
-    disabling_rule_r1_returned_is_detected: R1Returned;
-    disabling_rule_r1_withheld_is_detected: R1Withheld;
-    disabling_rule_r2_is_detected: R2;
-    disabling_rule_r3_is_detected: R3;
-    disabling_rule_r5_is_detected: R5;
-    disabling_rule_r6_is_detected: R6;
+    disabling_the_append_rule_is_detected: Append;
+    disabling_the_high_watermark_rule_is_detected: HighWatermark;
+    disabling_the_last_stable_offset_rule_is_detected: LastStableOffset;
+    disabling_the_log_start_offset_rule_is_detected: LogStartOffset;
+    disabling_the_truncation_rule_is_detected: Truncation;
+    disabling_the_leadership_rule_is_detected: Leadership;
+    disabling_the_topic_change_rule_is_detected: TopicChange;
+    disabling_the_acl_change_rule_is_detected: AclChange;
+    disabling_the_listed_in_request_rule_is_detected: ListedInRequest;
+    disabling_the_profile_change_rule_is_detected: ProfileChange;
+    disabling_the_follower_state_rule_is_detected: FollowerState;
+    disabling_the_replica_selection_rule_is_detected: ReplicaSelection;
+    disabling_the_throttle_lifted_rule_is_detected: ThrottleLifted;
+    disabling_the_records_returned_rule_is_detected: RecordsReturned;
+    disabling_the_data_withheld_rule_is_detected: DataWithheld;
+    disabling_the_error_response_rule_is_detected: ErrorResponse;
+    disabling_the_redirect_rule_is_detected: Redirect;
+    disabling_the_marked_after_visit_rule_is_detected: MarkedAfterVisit;
+    disabling_the_out_of_sync_rule_is_detected: OutOfSync;
 }
 
 /// The tests above detect the disabled rule, and not a side effect of the export and re-import.
@@ -68,7 +68,7 @@ fn disabling_no_rule_causes_no_difference() {
 /// `Rule::ErrorResponse` retains already. No run can detect that this rule is disabled, so this
 /// test checks it directly, for brokers that apply it to their own responses.
 #[test]
-fn disabling_rule_r4_is_detected() {
+fn a_partition_with_unreported_offsets_is_retained() {
     let slot = any_slot();
     let read = PartitionRead::new(slot, 7, 3);
     let reported = |high_watermark, log_start_offset| Reported { high_watermark, log_start_offset };
@@ -107,9 +107,9 @@ fn any_slot() -> Slot {
         fetcher: FetcherKind::Consumer,
         profile: Profile::default(),
         principal: 0,
-        wanted: vec![(key, params)],
+        requested: vec![(key, params)],
         forgotten: Vec::new(),
-        names: crate::model::universe::NO_TOPICS,
+        names: crate::model::topic_set::NO_TOPICS,
     };
     let mut cache = FetchCache::new(CacheConfig::default());
     let context = request.begin(&mut cache, Monotonic::from_millis(0));

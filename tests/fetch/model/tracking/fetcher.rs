@@ -2,7 +2,7 @@
 
 use super::log::FOLLOWERS;
 use super::read::FetchOrigin;
-use super::world::{Event, FEW, PARTITIONS, TOPICS, World, event};
+use super::broker_state::{Event, FEW_TOPICS, PARTITIONS, TOPICS, BrokerState, event};
 use crate::model::request::Key;
 use kafka_coordination::TopicId;
 use kafka_coordination::fetch::{FetchMetadata, FetchParams, FetcherKind, Profile};
@@ -20,7 +20,7 @@ pub(crate) enum OffsetPlan {
     End,
     HighWatermark,
     Start,
-    Back,
+    OneBack,
 }
 
 /// A partition that a request lists. The two indexes after `TOPICS` stand for a topic that never
@@ -30,9 +30,9 @@ pub(crate) struct PartitionPlan {
     pub(crate) topic: usize,
     pub(crate) partition: i32,
     pub(crate) offset: OffsetPlan,
-    pub(crate) names_leader_epoch: bool,
+    pub(crate) has_leader_epoch: bool,
     /// How far the last fetched epoch lags behind the leader epoch.
-    pub(crate) last_epoch_behind: Option<i32>,
+    pub(crate) last_epoch_lag: Option<i32>,
 }
 
 /// How a fetch ends.
@@ -52,20 +52,20 @@ pub(crate) struct FetchPlan {
     pub(crate) sender: Option<usize>,
     pub(crate) restarts: bool,
     pub(crate) by_id: bool,
-    pub(crate) wanted: Vec<PartitionPlan>,
+    pub(crate) requested: Vec<PartitionPlan>,
     pub(crate) forgotten: Vec<(usize, i32)>,
     /// Whether the fetcher advances its offsets past the records that it has received.
     pub(crate) advances: bool,
     /// A follower learns its new broker epoch; a consumer changes its isolation level, rack and
     /// principal.
-    pub(crate) renews: Option<u8>,
+    pub(crate) origin_change: Option<u8>,
     pub(crate) min_bytes: i64,
     pub(crate) max_bytes: i64,
     pub(crate) waits: bool,
     /// The fetcher does not wait for the response to its previous request.
-    pub(crate) overtakes: bool,
+    pub(crate) supersedes: bool,
     /// An event between the read and the response.
-    pub(crate) during: Option<Event>,
+    pub(crate) event_before_response: Option<Event>,
     pub(crate) end: End,
 }
 
@@ -81,7 +81,7 @@ pub(crate) enum Operation {
 /// The state of a fetcher.
 #[derive(Clone, Debug)]
 pub(crate) struct Fetcher {
-    pub(crate) identity: FetchOrigin,
+    pub(crate) origin: FetchOrigin,
     pub(crate) metadata: FetchMetadata,
     pub(crate) by_id: bool,
     pub(crate) offsets: Vec<(Key, i64)>,
@@ -91,13 +91,13 @@ pub(crate) struct Fetcher {
 
 impl Fetcher {
     pub(crate) const fn new(number: usize) -> Self {
-        let identity = match number {
+        let origin = match number {
             0 | 1 => FetchOrigin::Follower { broker: FOLLOWERS[number], broker_epoch: 0 },
             2 => FetchOrigin::Consumer { read_committed: true, rack: Some(0), principal: 0 },
             _ => FetchOrigin::Consumer { read_committed: false, rack: None, principal: 1 },
         };
         Self {
-            identity,
+            origin,
             metadata: FetchMetadata::INITIAL,
             by_id: true,
             offsets: Vec::new(),
@@ -107,10 +107,10 @@ impl Fetcher {
 
     /// Updates a follower's broker epoch, or sets a consumer's isolation level, rack and principal
     /// from the bits of `how`.
-    pub(crate) fn renew(&mut self, world: &World, how: u8) {
-        self.identity = match self.identity {
+    pub(crate) fn change_origin(&mut self, broker_state: &BrokerState, how: u8) {
+        self.origin = match self.origin {
             FetchOrigin::Follower { broker, .. } => {
-                FetchOrigin::Follower { broker, broker_epoch: world.broker_epochs[&broker] }
+                FetchOrigin::Follower { broker, broker_epoch: broker_state.broker_epochs[&broker] }
             }
             FetchOrigin::Consumer { .. } => FetchOrigin::Consumer {
                 read_committed: how & 1 != 0,
@@ -172,44 +172,44 @@ impl FetchOrigin {
 
 /// The index of a topic that never exists. The next index stands for the topic that is created
 /// next.
-const NEVER: usize = TOPICS.len();
+const UNKNOWN_TOPIC: usize = TOPICS.len();
 
 /// Returns the key of a partition, with the topic's current id.
-pub(crate) fn key(world: &World, topic: usize, partition: i32) -> Key {
+pub(crate) fn key(broker_state: &BrokerState, topic: usize, partition: i32) -> Key {
     let (id, name) = match topic {
         _ if topic < TOPICS.len() => {
-            let id = world.topics.get(TOPICS[topic]).copied();
+            let id = broker_state.topics.get(TOPICS[topic]).copied();
             (id.unwrap_or(TopicId::from_u128(u128::MAX)), TOPICS[topic])
         }
-        NEVER => (TopicId::from_u128(u128::MAX - 1), "never"),
-        _ => (world.next_topic_id(), TOPICS[0]),
+        UNKNOWN_TOPIC => (TopicId::from_u128(u128::MAX - 1), "never"),
+        _ => (broker_state.next_topic_id(), TOPICS[0]),
     };
     Key { id, name: name.to_owned(), partition }
 }
 
 /// The parameters of a partition that a request lists.
-pub(crate) fn params(world: &World, key: &Key, offset: i64, plan: &PartitionPlan) -> FetchParams {
-    let log = world.logs.get(&(key.name.clone(), key.partition));
+pub(crate) fn params(broker_state: &BrokerState, key: &Key, offset: i64, plan: &PartitionPlan) -> FetchParams {
+    let log = broker_state.logs.get(&(key.name.clone(), key.partition));
     let epoch = log.map_or(0, |log| log.leader_epoch);
     FetchParams {
         fetch_offset: offset,
         log_start_offset: -1,
         max_bytes: 45,
-        leader_epoch: plan.names_leader_epoch.then_some(epoch),
-        last_fetched_epoch: plan.last_epoch_behind.map(|behind| (epoch - behind).max(0)),
+        leader_epoch: plan.has_leader_epoch.then_some(epoch),
+        last_fetched_epoch: plan.last_epoch_lag.map(|epoch_lag| (epoch - epoch_lag).max(0)),
     }
 }
 
 /// Resolves an `OffsetPlan` to a fetch offset.
-pub(crate) fn offset(world: &World, fetcher: &Fetcher, key: &Key, plan: OffsetPlan) -> i64 {
+pub(crate) fn offset(broker_state: &BrokerState, fetcher: &Fetcher, key: &Key, plan: OffsetPlan) -> i64 {
     let known = fetcher.offset_of(key).unwrap_or(0);
-    let Some(log) = world.logs.get(&(key.name.clone(), key.partition)) else { return known };
+    let Some(log) = broker_state.logs.get(&(key.name.clone(), key.partition)) else { return known };
     match plan {
         OffsetPlan::Same => known,
         OffsetPlan::End => log.end,
         OffsetPlan::HighWatermark => log.high_watermark,
         OffsetPlan::Start => log.start,
-        OffsetPlan::Back => (known - 1).max(0),
+        OffsetPlan::OneBack => (known - 1).max(0),
     }
 }
 
@@ -236,28 +236,28 @@ pub(crate) fn timed_operation(topics: usize) -> impl Strategy<Value = TimedOpera
 }
 
 fn fetch(topics: usize) -> impl Strategy<Value = FetchPlan> {
-    let topic = prop_oneof![16 => 0..topics, 1 => NEVER..NEVER + 2];
-    let many = u32::from(topics > FEW);
-    let gone = prop_oneof![2 => 0..topics, 1 => Just(NEVER)];
+    let topic = prop_oneof![16 => 0..topics, 1 => UNKNOWN_TOPIC..UNKNOWN_TOPIC + 2];
+    let many = u32::from(topics > FEW_TOPICS);
+    let forgotten_topic = prop_oneof![2 => 0..topics, 1 => Just(UNKNOWN_TOPIC)];
     let partition = || prop_oneof![24 => 0..PARTITIONS, 1 => Just(PARTITIONS)];
     let offset = prop_oneof![
         2 => Just(OffsetPlan::Same),
         4 => Just(OffsetPlan::End),
         4 => Just(OffsetPlan::HighWatermark),
         1 => Just(OffsetPlan::Start),
-        1 => Just(OffsetPlan::Back),
+        1 => Just(OffsetPlan::OneBack),
     ];
-    let behind = prop_oneof![9 => Just(None), 1 => (0..3_i32).prop_map(Some)];
-    let wanted = (topic, partition(), offset, prop::bool::weighted(0.1), behind).prop_map(
-        |(topic, partition, offset, names_leader_epoch, last_epoch_behind)| PartitionPlan {
+    let epoch_lag = prop_oneof![9 => Just(None), 1 => (0..3_i32).prop_map(Some)];
+    let requested = (topic, partition(), offset, prop::bool::weighted(0.1), epoch_lag).prop_map(
+        |(topic, partition, offset, has_leader_epoch, last_epoch_lag)| PartitionPlan {
             topic,
             partition,
             offset,
-            names_leader_epoch,
-            last_epoch_behind,
+            has_leader_epoch,
+            last_epoch_lag,
         },
     );
-    let identity = (
+    let origin = (
         0..FETCHERS,
         prop_oneof![60 => Just(None), 1 => (0..FETCHERS).prop_map(Some)],
         prop::bool::weighted(0.02),
@@ -267,13 +267,13 @@ fn fetch(topics: usize) -> impl Strategy<Value = FetchPlan> {
     let lists = (
         prop_oneof![
             24 => Just(Vec::new()),
-            8 => vec(wanted.clone(), 0..5),
-            4 * many => vec(wanted, 0..40),
+            8 => vec(requested.clone(), 0..5),
+            4 * many => vec(requested, 0..40),
         ],
         prop_oneof![
             28 => Just(Vec::new()),
-            2 => vec((gone.clone(), partition()), 1..3),
-            2 * many => vec((gone, partition()), 20..160),
+            2 => vec((forgotten_topic.clone(), partition()), 1..3),
+            2 * many => vec((forgotten_topic, partition()), 20..160),
         ],
         prop::bool::weighted(0.9),
     );
@@ -284,20 +284,20 @@ fn fetch(topics: usize) -> impl Strategy<Value = FetchPlan> {
         prop_oneof![5 => Just(None), 1 => event(topics).prop_map(Some)],
         prop_oneof![8 => Just(End::Respond), 1 => Just(End::Throttle), 1 => Just(End::Drop)],
     );
-    (identity, lists, how).prop_map(|(identity, lists, how)| FetchPlan {
-        fetcher: identity.0,
-        sender: identity.1,
-        restarts: identity.2,
-        by_id: identity.3,
-        renews: identity.4,
-        wanted: lists.0,
+    (origin, lists, how).prop_map(|(origin, lists, how)| FetchPlan {
+        fetcher: origin.0,
+        sender: origin.1,
+        restarts: origin.2,
+        by_id: origin.3,
+        origin_change: origin.4,
+        requested: lists.0,
         forgotten: lists.1,
         advances: lists.2,
         min_bytes: how.0,
         max_bytes: how.1,
         waits: how.2.0,
-        overtakes: how.2.1,
-        during: how.3,
+        supersedes: how.2.1,
+        event_before_response: how.3,
         end: how.4,
     })
 }

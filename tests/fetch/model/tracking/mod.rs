@@ -13,9 +13,9 @@ mod progress;
 mod quiet;
 mod read;
 mod rule;
-mod world;
+mod broker_state;
 
 pub(crate) use cache_pair::CachePair;
 #[cfg(test)]
 pub(crate) use fetcher::operations;
-pub(crate) use world::{FEW, TOPICS};
+pub(crate) use broker_state::{FEW_TOPICS, TOPICS};

@@ -1,7 +1,7 @@
 //! A follower's caught-up time for quiet partitions, which are unchanged and so not visited. These
 //! are the cases in which that time is easily lost or reported too early.
 
-use crate::model::reading::Reading;
+use crate::model::read_result::ReadResult;
 use crate::model::request::{Key, Request};
 use kafka_coordination::fetch::{
     CacheConfig, Change, ChangeTracking, FetchCache, FetchContext, FetchMetadata, FetchParams,
@@ -29,7 +29,7 @@ impl Session {
             Self { cache: FetchCache::new(config), metadata: FetchMetadata::INITIAL, now: 0 };
         let context = session.begin(&[0, 1]);
         session.visit(&context);
-        let session_id = session.finish(context, &[(0, Reading::of(5, 0)), (1, Reading::of(5, 0))]);
+        let session_id = session.finish(context, &[(0, ReadResult::ok(5, 0)), (1, ReadResult::ok(5, 0))]);
         session.metadata = FetchMetadata::new_incremental(session_id);
         session
     }
@@ -50,9 +50,9 @@ impl Session {
             fetcher: FetcherKind::Follower,
             profile: Profile::default(),
             principal: 0,
-            wanted: partitions.iter().map(|it| (key(it), params)).collect(),
+            requested: partitions.iter().map(|it| (key(it), params)).collect(),
             forgotten: Vec::new(),
-            names: crate::model::universe::NO_TOPICS,
+            names: crate::model::topic_set::NO_TOPICS,
         };
         if !self.metadata.is_full() {
             self.metadata = self.metadata.next_incremental();
@@ -64,10 +64,10 @@ impl Session {
         self.cache.visit(context).map(|it| it.partition).collect()
     }
 
-    fn finish(&mut self, context: FetchContext, readings: &[(i32, Reading)]) -> i32 {
+    fn finish(&mut self, context: FetchContext, read_results: &[(i32, ReadResult)]) -> i32 {
         let mut slots = self.cache.slots(&context);
-        let reads = readings.iter().map(|(partition, reading)| {
-            reading.at(slots.find(TopicId::ZERO, "a", *partition).unwrap())
+        let reads = read_results.iter().map(|(partition, read_result)| {
+            read_result.to_read(slots.find(TopicId::ZERO, "a", *partition).unwrap())
         });
         let mut reads: Vec<_> = reads.collect();
         let now = Monotonic::from_millis(self.now);
@@ -78,8 +78,8 @@ impl Session {
     fn fetch(&mut self, visited: &[i32]) {
         let context = self.begin(&[]);
         assert_eq!(self.visit(&context), visited);
-        let readings: Vec<_> = visited.iter().map(|&it| (it, Reading::of(5, 0))).collect();
-        self.finish(context, &readings);
+        let read_results: Vec<_> = visited.iter().map(|&it| (it, ReadResult::ok(5, 0))).collect();
+        self.finish(context, &read_results);
     }
 
     fn mark(&mut self, partition: i32) -> Option<Monotonic> {
@@ -96,7 +96,7 @@ impl Session {
 }
 
 #[test]
-fn a_partition_is_quiet_from_the_first_request_on_that_does_not_visit_it() {
+fn the_quiet_time_is_the_time_of_the_last_request_that_skipped_the_partition() {
     let mut session = Session::new();
     session.fetch(&[0, 1]);
     assert_eq!(session.quiet_at(0), None);
@@ -109,7 +109,7 @@ fn a_partition_is_quiet_from_the_first_request_on_that_does_not_visit_it() {
 }
 
 #[test]
-fn the_quiet_time_of_a_listed_partition_is_queried_before_the_request() {
+fn a_request_that_lists_a_partition_clears_its_quiet_time() {
     let mut session = Session::new();
     session.fetch(&[0, 1]);
     session.fetch(&[]);
@@ -121,7 +121,7 @@ fn the_quiet_time_of_a_listed_partition_is_queried_before_the_request() {
 }
 
 #[test]
-fn the_quiet_time_is_queried_during_a_full_visit() {
+fn a_full_visit_keeps_the_quiet_time_until_its_response() {
     let mut session = Session::new();
     session.fetch(&[0, 1]);
     session.fetch(&[]);
@@ -129,12 +129,12 @@ fn the_quiet_time_is_queried_during_a_full_visit() {
     let context = session.begin(&[]);
     assert_eq!(session.visit(&context), [0, 1]);
     assert_eq!(session.quiet_at(0), Some(at(3)));
-    session.finish(context, &[(0, Reading::of(5, 0)), (1, Reading::of(5, 0))]);
+    session.finish(context, &[(0, ReadResult::ok(5, 0)), (1, ReadResult::ok(5, 0))]);
     assert_eq!(session.quiet_at(0), None);
 }
 
 #[test]
-fn a_partition_that_a_response_leaves_quiet_was_not_quiet_during_its_request() {
+fn a_visited_partition_has_no_quiet_time_until_a_later_request_skips_it() {
     let mut session = Session::new();
     session.fetch(&[0, 1]);
     session.fetch(&[]);

@@ -2,9 +2,9 @@
 //! and the byte limit of the whole response.
 
 use super::log::{Log, Throttled};
-use super::world::{PARTITIONS, World};
+use super::broker_state::{PARTITIONS, BrokerState};
 use crate::model::driver::Visited;
-use crate::model::reading::Reading;
+use crate::model::read_result::ReadResult;
 use kafka_coordination::ErrorCode;
 
 /// The properties of the fetcher that the result of a read depends on.
@@ -29,7 +29,7 @@ pub(crate) struct Revisit {
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Outcome {
     pub(crate) visited: Visited,
-    pub(crate) reading: Reading,
+    pub(crate) read_result: ReadResult,
     pub(crate) revisit: Revisit,
     /// The number of records that the read returns.
     pub(crate) records: i64,
@@ -39,120 +39,120 @@ pub(crate) struct Outcome {
 
 /// One read of all visited partitions: Kafka's `readFromLog`.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Pass {
+pub(crate) struct ReadPass {
     /// In the order of the response.
     pub(crate) outcomes: Vec<Outcome>,
     /// The number of partitions that were rejected before the read.
-    pub(crate) refused: usize,
+    pub(crate) rejected: usize,
     bytes: i64,
-    is_urgent: bool,
+    completes_at_once: bool,
     is_remote_pending: bool,
 }
 
-impl Pass {
+impl ReadPass {
     /// Reads the visited partitions in order, up to `max_bytes` in total.
     pub(crate) fn new(
-        world: &World,
-        identity: FetchOrigin,
+        broker_state: &BrokerState,
+        origin: FetchOrigin,
         visited: Vec<Visited>,
         max_bytes: i64,
     ) -> Self {
         let mut pass = Self::default();
-        let mut refused = Vec::new();
+        let mut rejected = Vec::new();
         let mut budget = Budget { limit: max_bytes, min_one: true };
         for visited in visited {
-            if let Some(error) = precheck_error(world, identity, &visited) {
-                refused.push(Outcome {
+            if let Some(error) = precheck_error(broker_state, origin, &visited) {
+                rejected.push(Outcome {
                     visited,
-                    reading: Reading::failed(error),
+                    read_result: ReadResult::failed(error),
                     revisit: Revisit::default(),
                     records: 0,
                     leader_log_end: None,
                 });
             } else {
-                let outcome = pass.read(world, identity, visited, &mut budget);
+                let outcome = pass.read(broker_state, origin, visited, &mut budget);
                 pass.outcomes.push(outcome);
             }
         }
-        if matches!(identity, FetchOrigin::Consumer { .. }) {
-            refused.sort_by_key(|it| it.reading.error != ErrorCode::UnknownTopicId);
+        if matches!(origin, FetchOrigin::Consumer { .. }) {
+            rejected.sort_by_key(|it| it.read_result.error != ErrorCode::UnknownTopicId);
         }
-        pass.refused = refused.len();
-        pass.outcomes.extend(refused);
+        pass.rejected = rejected.len();
+        pass.outcomes.extend(rejected);
         pass
     }
 
     fn read(
         &mut self,
-        world: &World,
-        identity: FetchOrigin,
+        broker_state: &BrokerState,
+        origin: FetchOrigin,
         visited: Visited,
         budget: &mut Budget,
     ) -> Outcome {
         let mut outcome = Outcome {
-            reading: Reading::failed(ErrorCode::None),
+            read_result: ReadResult::failed(ErrorCode::None),
             revisit: Revisit::default(),
             records: 0,
             leader_log_end: None,
             visited,
         };
-        let log = match leader(world, identity, &outcome.visited) {
+        let log = match leader(broker_state, origin, &outcome.visited) {
             Ok(log) => log,
             Err(error) => {
-                self.is_urgent = true;
-                outcome.reading.error = error;
+                self.completes_at_once = true;
+                outcome.read_result.error = error;
                 return outcome;
             }
         };
-        outcome.reading = Reading::of(log.high_watermark, log.start);
+        outcome.read_result = ReadResult::ok(log.high_watermark, log.start);
         let params = outcome.visited.params;
-        if let FetchOrigin::Follower { broker, .. } = identity {
+        if let FetchOrigin::Follower { broker, .. } = origin {
             outcome.revisit.is_out_of_sync = !log.in_sync.contains(&broker);
         }
-        let rack = match identity {
+        let rack = match origin {
             FetchOrigin::Consumer { rack, .. } => rack,
             FetchOrigin::Follower { .. } => None,
         };
         if rack.is_some() && log.preferred_replica_rack == rack {
-            self.is_urgent = true;
-            outcome.reading.has_preferred_replica = true;
+            self.completes_at_once = true;
+            outcome.read_result.has_preferred_replica = true;
             return outcome;
         }
-        let own_end = match params.last_fetched_epoch {
+        let epoch_end_offset = match params.last_fetched_epoch {
             Some(epoch) if epoch < log.leader_epoch => log.epoch_start,
             _ => log.end,
         };
-        if params.last_fetched_epoch.is_some() && params.fetch_offset > own_end {
-            self.is_urgent = true;
-            outcome.reading.has_diverging_epoch = true;
+        if params.last_fetched_epoch.is_some() && params.fetch_offset > epoch_end_offset {
+            self.completes_at_once = true;
+            outcome.read_result.has_diverging_epoch = true;
             return outcome;
         }
         if params.fetch_offset < log.start || params.fetch_offset > log.end {
-            self.is_urgent = true;
-            outcome.reading = Reading::failed(ErrorCode::OffsetOutOfRange);
+            self.completes_at_once = true;
+            outcome.read_result = ReadResult::failed(ErrorCode::OffsetOutOfRange);
             return outcome;
         }
-        if let FetchOrigin::Follower { .. } = identity {
+        if let FetchOrigin::Follower { .. } = origin {
             if params.fetch_offset < log.remote_end {
-                self.is_urgent = true;
-                outcome.reading.error = ErrorCode::OffsetMovedToTieredStorage;
+                self.completes_at_once = true;
+                outcome.read_result.error = ErrorCode::OffsetMovedToTieredStorage;
                 return outcome;
             }
             outcome.leader_log_end = Some(log.end);
         }
-        self.fetch(log, identity, &mut outcome, budget);
+        self.fetch(log, origin, &mut outcome, budget);
         outcome
     }
 
     fn fetch(
         &mut self,
         log: &Log,
-        identity: FetchOrigin,
+        origin: FetchOrigin,
         outcome: &mut Outcome,
         budget: &mut Budget,
     ) {
         let params = outcome.visited.params;
-        let readable = match identity {
+        let readable = match origin {
             FetchOrigin::Follower { .. } => log.end,
             FetchOrigin::Consumer { read_committed: true, .. } => log.last_stable,
             FetchOrigin::Consumer { .. } => log.high_watermark,
@@ -171,7 +171,7 @@ impl Pass {
         let is_throttled = match log.throttled {
             Throttled::NoFollower => false,
             Throttled::OutOfSync => outcome.revisit.is_out_of_sync,
-            Throttled::Followers => matches!(identity, FetchOrigin::Follower { .. }),
+            Throttled::Followers => matches!(origin, FetchOrigin::Follower { .. }),
         };
         if is_throttled {
             outcome.revisit.is_throttled = true;
@@ -180,16 +180,16 @@ impl Pass {
         let (bytes, records) = Log::batches(params.fetch_offset, readable, limit, budget.min_one);
         budget.spend(bytes);
         self.bytes += bytes;
-        outcome.reading.records = bytes as u32;
+        outcome.read_result.records = bytes as u32;
         outcome.records = records;
         outcome.revisit.is_withheld = bytes == 0;
     }
 
     /// Whether the fetch completes now, given the number of its partitions.
-    pub(crate) const fn is_due(&self, partitions: usize, min_bytes: i64, waits: bool) -> bool {
-        let nothing_to_read = partitions == self.refused;
+    pub(crate) const fn can_complete(&self, partitions: usize, min_bytes: i64, waits: bool) -> bool {
+        let nothing_to_read = partitions == self.rejected;
         !self.is_remote_pending
-            && (!waits || nothing_to_read || self.bytes >= min_bytes || self.is_urgent)
+            && (!waits || nothing_to_read || self.bytes >= min_bytes || self.completes_at_once)
     }
 }
 
@@ -208,33 +208,33 @@ impl Budget {
 }
 
 /// Returns the error of a partition that fails authorization or is not in the metadata.
-fn precheck_error(world: &World, identity: FetchOrigin, visited: &Visited) -> Option<ErrorCode> {
+fn precheck_error(broker_state: &BrokerState, origin: FetchOrigin, visited: &Visited) -> Option<ErrorCode> {
     let name = &visited.key.name;
-    match identity {
-        FetchOrigin::Follower { .. } if !world.followers_are_authorised => {
+    match origin {
+        FetchOrigin::Follower { .. } if !broker_state.followers_are_authorised => {
             return Some(ErrorCode::TopicAuthorizationFailed);
         }
         _ if !visited.is_resolved => return Some(ErrorCode::UnknownTopicId),
         FetchOrigin::Consumer { principal, .. }
-            if world.denied.contains(&(principal, name.clone())) =>
+            if broker_state.denied.contains(&(principal, name.clone())) =>
         {
             return Some(ErrorCode::TopicAuthorizationFailed);
         }
         _ => {}
     }
     let is_known =
-        world.topics.contains_key(name) && (0..PARTITIONS).contains(&visited.key.partition);
+        broker_state.topics.contains_key(name) && (0..PARTITIONS).contains(&visited.key.partition);
     (!is_known).then_some(ErrorCode::UnknownTopicOrPartition)
 }
 
 /// Returns the leader's log for the read, or the error.
 fn leader<'a>(
-    world: &'a World,
-    identity: FetchOrigin,
+    broker_state: &'a BrokerState,
+    origin: FetchOrigin,
     visited: &Visited,
 ) -> Result<&'a Log, ErrorCode> {
     let key = &visited.key;
-    let log = world.logs.get(&(key.name.clone(), key.partition));
+    let log = broker_state.logs.get(&(key.name.clone(), key.partition));
     let log = log.ok_or(ErrorCode::NotLeaderOrFollower)?;
     if !key.id.is_zero() && key.id != log.topic_id {
         return Err(ErrorCode::InconsistentTopicId);
@@ -250,8 +250,8 @@ fn leader<'a>(
     if !log.is_leader {
         return Err(ErrorCode::NotLeaderOrFollower);
     }
-    if let FetchOrigin::Follower { broker, broker_epoch } = identity {
-        if world.broker_epochs.get(&broker) != Some(&broker_epoch) {
+    if let FetchOrigin::Follower { broker, broker_epoch } = origin {
+        if broker_state.broker_epochs.get(&broker) != Some(&broker_epoch) {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
         if !log.replicas.contains(&broker) {

@@ -5,43 +5,43 @@
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Rule {
     /// Records are appended.
-    E1,
+    Append,
     /// The high watermark moves.
-    E2,
+    HighWatermark,
     /// The last stable offset moves.
-    E3,
+    LastStableOffset,
     /// The log start offset moves.
-    E4,
+    LogStartOffset,
     /// The log is truncated.
-    E5,
+    Truncation,
     /// Leader, leader epoch, replicas or directory change.
-    E6,
+    Leadership,
     /// A topic is created, deleted or recreated.
-    E7,
+    TopicChange,
     /// ACLs change.
-    E8,
+    AclChange,
     /// A request lists the partition.
-    E9,
+    ListedInRequest,
     /// The profile of the session's requests changes.
-    E10,
+    ProfileChange,
     /// The follower enters or leaves the ISR.
-    E11,
+    FollowerState,
     /// The inputs of the replica selector change.
-    E12,
+    ReplicaSelection,
     /// A throttle is lifted.
-    E13,
+    ThrottleLifted,
     /// Records were returned, and the fetcher has not advanced its fetch offset.
-    R1Returned,
+    RecordsReturned,
     /// Data was withheld.
-    R1Withheld,
+    DataWithheld,
     /// The response was an error.
-    R2,
+    ErrorResponse,
     /// The response had a preferred read replica or a diverging epoch.
-    R3,
+    Redirect,
     /// The partition was marked between visit and response.
-    R5,
+    MarkedAfterVisit,
     /// The follower is not in sync.
-    R6,
+    OutOfSync,
     /// No rule is disabled, but the cache is still exported and re-imported, as it is to disable a
     /// rule that the cache implements.
     Nothing,
@@ -51,6 +51,6 @@ impl Rule {
     /// Whether the cache implements the rule, and not its host. To disable such a rule, its marks
     /// are removed from the exported state, which is then re-imported.
     pub(crate) const fn is_implemented_by_cache(self) -> bool {
-        matches!(self, Self::E9 | Self::R1Returned | Self::R2 | Self::R3 | Self::R5 | Self::Nothing)
+        matches!(self, Self::ListedInRequest | Self::RecordsReturned | Self::ErrorResponse | Self::Redirect | Self::MarkedAfterVisit | Self::Nothing)
     }
 }

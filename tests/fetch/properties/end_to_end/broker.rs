@@ -2,7 +2,7 @@
 
 use super::broker_state::BrokerState;
 use crate::model::driver::visit;
-use crate::model::reading::Reading;
+use crate::model::read_result::ReadResult;
 use crate::model::request::{Key, Request};
 use kafka_coordination::Monotonic;
 use kafka_coordination::fetch::{
@@ -15,7 +15,7 @@ use rand_pcg::Pcg64Mcg;
 #[derive(Clone, Debug)]
 pub(crate) struct Response {
     pub(crate) head: ResponseHead,
-    pub(crate) partitions: Vec<(Key, Reading)>,
+    pub(crate) partitions: Vec<(Key, ReadResult)>,
 }
 
 /// A session cache, a clock and a random number generator.
@@ -64,9 +64,9 @@ impl Broker {
             .into_iter()
             .map(|it| {
                 let name = it.is_resolved.then_some(it.key.name.as_str());
-                let reading = broker_state.read(it.key.id, name, it.key.partition);
+                let read_result = broker_state.read(it.key.id, name, it.key.partition);
                 let slot = slots.find(it.key.id, &it.key.name, it.key.partition).unwrap();
-                ((it.key, reading), reading.at(slot))
+                ((it.key, read_result), read_result.to_read(slot))
             })
             .unzip();
         let result = if throttle_time_ms > 0 {
@@ -98,9 +98,9 @@ impl Broker {
             fetcher: FetcherKind::Follower,
             profile: Profile::default(),
             principal: 0,
-            wanted: Vec::new(),
+            requested: Vec::new(),
             forgotten: Vec::new(),
-            names: crate::model::universe::NO_TOPICS,
+            names: crate::model::topic_set::NO_TOPICS,
         };
         self.respond(broker_state, &request, 0);
     }

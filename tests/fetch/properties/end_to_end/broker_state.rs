@@ -1,6 +1,6 @@
 //! The actual state of the broker's partitions, on which the fetcher's view should converge.
 
-use crate::model::reading::Reading;
+use crate::model::read_result::ReadResult;
 use kafka_coordination::{ErrorCode, TopicId, TopicName};
 use proptest::prelude::*;
 use std::collections::BTreeMap;
@@ -58,17 +58,17 @@ impl BrokerState {
     }
 
     /// Reads a partition. `id` is zero if the request has topic names.
-    pub(crate) fn read(&self, id: TopicId, name: Option<&str>, partition: i32) -> Reading {
-        let Some(name) = name else { return Reading::failed(ErrorCode::UnknownTopicId) };
+    pub(crate) fn read(&self, id: TopicId, name: Option<&str>, partition: i32) -> ReadResult {
+        let Some(name) = name else { return ReadResult::failed(ErrorCode::UnknownTopicId) };
         let Some(own_id) = self.id_of(name) else {
-            return Reading::failed(ErrorCode::UnknownTopicOrPartition);
+            return ReadResult::failed(ErrorCode::UnknownTopicOrPartition);
         };
         if !id.is_zero() && id != own_id {
-            return Reading::failed(ErrorCode::InconsistentTopicId);
+            return ReadResult::failed(ErrorCode::InconsistentTopicId);
         }
         let offsets = self.offsets.get(&(name.to_owned(), partition));
         let (high_watermark, log_start) = offsets.copied().unwrap_or_default();
-        Reading::of(high_watermark, log_start)
+        ReadResult::ok(high_watermark, log_start)
     }
 }
 

@@ -4,7 +4,7 @@
 mod broker;
 mod broker_state;
 
-use crate::model::reading::Reading;
+use crate::model::read_result::ReadResult;
 use crate::model::request::{Key, Request};
 use crate::seed::cases;
 use broker::{Broker, Response};
@@ -39,8 +39,8 @@ enum Operation {
     SetPartition(usize, i32, i64),
     Drop(usize, i32),
     /// The fetcher's metadata gains or loses the id of a topic.
-    Learn(usize),
-    Unlearn(usize),
+    LearnTopicId(usize),
+    ForgetTopicId(usize),
     Change(Change),
     /// A duplicate of an earlier request arrives.
     Redeliver(u8),
@@ -64,8 +64,8 @@ fn operations() -> impl Strategy<Value = Vec<Operation>> {
             Operation::SetPartition(topic, partition, offset)
         }),
         2 => at().prop_map(|(topic, partition)| Operation::Drop(topic, partition)),
-        2 => (0..TOPICS.len()).prop_map(Operation::Learn),
-        1 => (0..TOPICS.len()).prop_map(Operation::Unlearn),
+        2 => (0..TOPICS.len()).prop_map(Operation::LearnTopicId),
+        1 => (0..TOPICS.len()).prop_map(Operation::ForgetTopicId),
         5 => change().prop_map(Operation::Change),
         1 => any::<u8>().prop_map(Operation::Redeliver),
         1 => Just(Operation::OtherSession),
@@ -86,10 +86,10 @@ struct Run {
     broker_state: BrokerState,
     broker: Broker,
     session: FetcherSession,
-    wanted: BTreeMap<(String, i32), i64>,
+    requested: BTreeMap<(String, i32), i64>,
     ids: BTreeMap<String, TopicId>,
     /// What was last reported to the fetcher for each partition.
-    reported: BTreeMap<(String, i32), Reading>,
+    reported: BTreeMap<(String, i32), ReadResult>,
     sent: Vec<Request>,
     invariant: Invariant,
     processed: usize,
@@ -101,7 +101,7 @@ impl Run {
             broker_state: BrokerState::new(),
             broker: Broker::new(slots),
             session: FetcherSession::new(1),
-            wanted: BTreeMap::new(),
+            requested: BTreeMap::new(),
             ids: BTreeMap::new(),
             reported: BTreeMap::new(),
             sent: Vec::new(),
@@ -115,17 +115,17 @@ impl Run {
         match *operation {
             Operation::Fetch(delivery) => drop(self.fetch(delivery)?),
             Operation::SetPartition(topic, partition, offset) => {
-                self.wanted.insert((TOPICS[topic].to_owned(), partition), offset);
+                self.requested.insert((TOPICS[topic].to_owned(), partition), offset);
             }
             Operation::Drop(topic, partition) => {
-                self.wanted.remove(&(TOPICS[topic].to_owned(), partition));
+                self.requested.remove(&(TOPICS[topic].to_owned(), partition));
             }
-            Operation::Learn(topic) => {
+            Operation::LearnTopicId(topic) => {
                 if let Some(id) = self.broker_state.id_of(TOPICS[topic]) {
                     self.ids.insert(TOPICS[topic].to_owned(), id);
                 }
             }
-            Operation::Unlearn(topic) => drop(self.ids.remove(TOPICS[topic])),
+            Operation::ForgetTopicId(topic) => drop(self.ids.remove(TOPICS[topic])),
             Operation::Change(change) => self.broker_state.apply(change),
             Operation::Redeliver(at) => {
                 if let Some(at) = usize::from(at).checked_rem(self.sent.len()) {
@@ -143,7 +143,7 @@ impl Run {
     /// that the request omits.
     fn plan(&mut self) -> (Request, BTreeSet<Key>) {
         let mut builder = self.session.wish();
-        for ((name, partition), offset) in &self.wanted {
+        for ((name, partition), offset) in &self.requested {
             let id = self.ids.get(name).copied().unwrap_or(TopicId::ZERO);
             let params = FetchParams {
                 fetch_offset: *offset,
@@ -161,10 +161,10 @@ impl Run {
             name: if version >= 13 { String::new() } else { name.to_owned() },
             partition,
         };
-        let mut wanted = Vec::new();
+        let mut requested = Vec::new();
         for topic in plan.topics(version) {
             for it in topic.partitions {
-                wanted.push((key(topic.id, topic.name, it.partition), it.params));
+                requested.push((key(topic.id, topic.name, it.partition), it.params));
             }
         }
         let mut forgotten = Vec::new();
@@ -179,16 +179,16 @@ impl Run {
             fetcher: FetcherKind::Consumer,
             profile: Profile::default(),
             principal: 0,
-            wanted,
+            requested,
             forgotten,
-            names: crate::model::universe::NO_TOPICS,
+            names: crate::model::topic_set::NO_TOPICS,
         };
         let all = plan.partitions().map(|it| key(it.id, it.topic, it.partition));
         (request, all.collect())
     }
 
     fn fetch(&mut self, delivery: Delivery) -> Result<Option<ResponseVerdict>, TestCaseError> {
-        let (request, requested) = self.plan();
+        let (request, session_keys) = self.plan();
         if delivery == Delivery::RequestLost {
             self.session.handle_error();
             return Ok(None);
@@ -206,7 +206,7 @@ impl Run {
                 },
                 partition: it.partition,
             });
-            prop_assert_eq!(&keys.collect::<BTreeSet<_>>(), &requested);
+            prop_assert_eq!(&keys.collect::<BTreeSet<_>>(), &session_keys);
         }
         if delivery == Delivery::Twice {
             self.broker.respond(&self.broker_state, &request, 0);
@@ -241,9 +241,9 @@ impl Run {
             if matches!(verdict, ResponseVerdict::Opened | ResponseVerdict::Sessionless) {
                 self.reported.clear();
             }
-            for ((key, reading), name) in response.partitions.iter().zip(names) {
+            for ((key, read_result), name) in response.partitions.iter().zip(names) {
                 if let Some(name) = name {
-                    self.reported.insert((name, key.partition), *reading);
+                    self.reported.insert((name, key.partition), *read_result);
                 }
             }
         }
@@ -267,7 +267,7 @@ impl Run {
             prop_assert!(reported.is_some(), "{:?} was never reported", index);
             let reported = reported.unwrap();
             // The error code depends on whether the topic id resolved when the broker first saw it.
-            let state = |it: &Reading| (it.high_watermark, it.log_start, it.error.code() != 0);
+            let state = |it: &ReadResult| (it.high_watermark, it.log_start, it.error.code() != 0);
             prop_assert_eq!(state(reported), state(&now), "{:?}", index);
         }
         Ok(())
@@ -276,7 +276,7 @@ impl Run {
     /// Checks that the fetcher recovers within two round trips. Either may be the successful one: a
     /// session with topic names can fail in the second, once all partitions have topic ids.
     fn check_recovery(&mut self) -> TestCaseResult {
-        self.wanted.insert((TOPICS[0].to_owned(), 0), 0);
+        self.requested.insert((TOPICS[0].to_owned(), 0), 0);
         let mut verdicts = Vec::new();
         for _ in 0..2 {
             let verdict = self.fetch(Delivery::Delivered)?;

@@ -8,7 +8,7 @@ use std::path::Path;
 const JOINING_HEARTBEAT: &str = "A consumer that joins";
 
 /// The title of each call path, and its maximum number of files.
-const WALKS: [(&str, usize); 6] = [
+const CALL_PATHS: [(&str, usize); 6] = [
     ("A vote received", 5),
     ("`AddRaftVoter`", 10),
     ("An incremental fetch", 8),
@@ -18,7 +18,7 @@ const WALKS: [(&str, usize); 6] = [
 ];
 
 /// A file on a call path.
-struct Stop<'a> {
+struct PathFile<'a> {
     file: &'a str,
     /// The functions of the file that the request passes through, each with whether it is an entry
     /// point, which the broker calls.
@@ -27,13 +27,13 @@ struct Stop<'a> {
 
 /// Parses the call paths on a page. Each is a heading and a numbered list of files, with each
 /// file's functions after a colon. Entry points are bold.
-fn walks(page: &str) -> Vec<(&str, Vec<Stop<'_>>)> {
-    let mut walks: Vec<(&str, Vec<Stop<'_>>)> = Vec::new();
+fn call_paths(page: &str) -> Vec<(&str, Vec<PathFile<'_>>)> {
+    let mut call_paths: Vec<(&str, Vec<PathFile<'_>>)> = Vec::new();
     for line in page.lines() {
         if let Some(heading) =
             line.trim_start_matches('#').strip_prefix(' ').filter(|it| line != *it)
         {
-            walks.push((heading, Vec::new()));
+            call_paths.push((heading, Vec::new()));
         }
         let Some((number, stop)) = line.split_once(". `") else { continue };
         let (Ok(_), Some((file, functions))) = (number.parse::<usize>(), stop.split_once("`: "))
@@ -44,19 +44,19 @@ fn walks(page: &str) -> Vec<(&str, Vec<Stop<'_>>)> {
             .split(", ")
             .map(|name| (name.trim_matches(['*', '`']), name.starts_with("**")));
         let functions = functions.collect();
-        walks.last_mut().unwrap().1.push(Stop { file, functions });
+        call_paths.last_mut().unwrap().1.push(PathFile { file, functions });
     }
-    walks.retain(|(_, stops)| !stops.is_empty());
-    walks
+    call_paths.retain(|(_, path_files)| !path_files.is_empty());
+    call_paths
 }
 
 /// The lines of a function, from its name to the end of its body.
-fn function(text: &str, name: &str) -> Option<String> {
+fn function(contents: &str, name: &str) -> Option<String> {
     let head = |line: &str| {
         let name = line.split("fn ").nth(1).and_then(|it| it.strip_prefix(name));
         name.is_some_and(|rest| rest.starts_with(['(', '<']))
     };
-    let mut lines = library_lines(text).map(|(_, line)| line).skip_while(|line| !head(line));
+    let mut lines = library_lines(contents).map(|(_, line)| line).skip_while(|line| !head(line));
     let mut body = String::from(lines.next()?);
     let is_open = |body: &str| {
         let count = |brace| body.matches(brace).count();
@@ -79,13 +79,13 @@ fn calls(functions: &[String], name: &str) -> bool {
 
 /// Returns the errors of a call path: a missing file or function, a function that no other function
 /// calls, or a file that is not reached from the earlier files.
-fn walk_errors(stops: &[Stop<'_>], read: impl Fn(&str) -> Option<String>) -> Vec<String> {
+fn call_path_errors(path_files: &[PathFile<'_>], read: impl Fn(&str) -> Option<String>) -> Vec<String> {
     let mut found = Vec::new();
     let mut bodies: Vec<Vec<String>> = Vec::new();
-    for Stop { file, functions } in stops {
-        let text = read(file).unwrap_or_default();
+    for PathFile { file, functions } in path_files {
+        let contents = read(file).unwrap_or_default();
         let body = |(name, _): &(&str, bool)| {
-            let body = function(&text, name);
+            let body = function(&contents, name);
             if body.is_none() {
                 found.push(format!("no {name} in {file}"));
             }
@@ -94,7 +94,7 @@ fn walk_errors(stops: &[Stop<'_>], read: impl Fn(&str) -> Option<String>) -> Vec
         bodies.push(functions.iter().map(body).collect());
     }
     let all = bodies.concat();
-    for (number, Stop { file, functions }) in stops.iter().enumerate() {
+    for (number, PathFile { file, functions }) in path_files.iter().enumerate() {
         for (name, _) in functions.iter().filter(|(name, is_entry)| !is_entry && !calls(&all, name))
         {
             found.push(format!("no function of the walk calls {name} in {file}"));
@@ -125,14 +125,14 @@ fn paths_in_contributing_md_exist() {
 }
 
 #[test]
-fn code_walks_match_the_call_graph() {
+fn call_paths_match_the_call_graph() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let page = fs::read_to_string(root.join("CONTRIBUTING.md")).unwrap();
-    for (title, stops) in walks(&page) {
-        let limit = WALKS.iter().find(|(walk, _)| *walk == title);
-        let (_, limit) = limit.unwrap_or_else(|| panic!("{title}: no such walk"));
-        assert!(stops.len() <= *limit, "{title}: {} files", stops.len());
-        let found = walk_errors(&stops, |file| fs::read_to_string(root.join(file)).ok());
+    for (title, path_files) in call_paths(&page) {
+        let limit = CALL_PATHS.iter().find(|(call_path, _)| *call_path == title);
+        let (_, limit) = limit.unwrap_or_else(|| panic!("{title}: no such call path"));
+        assert!(path_files.len() <= *limit, "{title}: {} files", path_files.len());
+        let found = call_path_errors(&path_files, |file| fs::read_to_string(root.join(file)).ok());
         assert!(found.is_empty(), "{title}: {}", found.join("; "));
     }
 }
@@ -142,12 +142,12 @@ fn a_joining_heartbeat_looks_its_group_up_once() {
     const LOOKUPS: [&str; 4] = ["groups.key(", "groups.find(", "groups.find_mut(", "find_modern"];
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let page = fs::read_to_string(root.join("CONTRIBUTING.md")).unwrap();
-    let (_, stops) = walks(&page).into_iter().find(|walk| walk.0 == JOINING_HEARTBEAT).unwrap();
+    let (_, path_files) = call_paths(&page).into_iter().find(|call_path| call_path.0 == JOINING_HEARTBEAT).unwrap();
     let mut found = Vec::new();
-    for Stop { file, functions } in stops {
-        let text = fs::read_to_string(root.join(file)).unwrap();
+    for PathFile { file, functions } in path_files {
+        let contents = fs::read_to_string(root.join(file)).unwrap();
         for (name, _) in functions {
-            let body = function(&text, name).unwrap().replace('\n', "");
+            let body = function(&contents, name).unwrap().replace('\n', "");
             found.extend(LOOKUPS.iter().flat_map(|it| body.matches(it)).map(|_| name));
         }
     }
@@ -155,7 +155,7 @@ fn a_joining_heartbeat_looks_its_group_up_once() {
 }
 
 #[test]
-fn broken_code_walks_are_detected() {
+fn broken_call_paths_are_detected() {
     let page = "## How\n1. Write it.\n### A walk\n1. `a.rs`: **`begin`**, `go`\n2. `b.rs`: `end`\n";
     let read = |file: &str| match file {
         "a.rs" => Some(
@@ -165,8 +165,8 @@ fn broken_code_walks_are_detected() {
         "b.rs" => Some("pub fn end<T>(x: T) {}\nfn other() {}\n".to_owned()),
         _ => None,
     };
-    let found = |page: &str| walk_errors(&walks(page)[0].1, read);
-    assert_eq!(walks(page)[0].0, "A walk");
+    let found = |page: &str| call_path_errors(&call_paths(page)[0].1, read);
+    assert_eq!(call_paths(page)[0].0, "A walk");
     assert_eq!(found(page), Vec::<String>::new());
     let other = found(&page.replace("`end`", "`other`"));
     assert_eq!(other[0], "no function of the walk calls other in b.rs");

@@ -12,13 +12,13 @@ const NAME_STRINGS: [&str; NAMES] =
     ["a", "orders", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k"];
 
 /// Returns the topic name with this index.
-pub(crate) fn name(number: u8) -> &'static str {
-    NAME_STRINGS[usize::from(number) % NAMES]
+pub(crate) fn name(topic_index: u8) -> &'static str {
+    NAME_STRINGS[usize::from(topic_index) % NAMES]
 }
 
 /// Returns the topic id with this index.
-pub(crate) fn id(number: u8) -> TopicId {
-    TopicId::from_u128(u128::from(number) % IDS as u128)
+pub(crate) fn id(topic_index: u8) -> TopicId {
+    TopicId::from_u128(u128::from(topic_index) % IDS as u128)
 }
 
 /// The metadata: for each topic id except the zero id, the index of its topic name.
@@ -30,5 +30,5 @@ pub(crate) const NO_TOPICS: NameMap = [None; IDS - 1];
 /// Resolves a topic id to its name.
 pub(crate) fn look_up(names: NameMap, id: TopicId) -> Option<TopicName> {
     let index = usize::try_from(id.as_u128()).ok()?.checked_sub(1)?;
-    names.get(index).copied().flatten().map(|number| TopicName::from(name(number)))
+    names.get(index).copied().flatten().map(|topic_index| TopicName::from(name(topic_index)))
 }

@@ -11,12 +11,12 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The topics; each has two partitions while it exists.
 pub(crate) const TOPICS: [&str; 12] = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k", "l"];
 /// A topic count that is small enough for operations to collide.
-pub(crate) const FEW: usize = 2;
+pub(crate) const FEW_TOPICS: usize = 2;
 pub(crate) const PARTITIONS: i32 = 2;
 
 /// Everything that reads depend on.
 #[derive(Clone, Debug)]
-pub(crate) struct World {
+pub(crate) struct BrokerState {
     /// The topics in the metadata.
     pub(crate) topics: BTreeMap<String, TopicId>,
     /// The replicas that this broker holds.
@@ -48,13 +48,13 @@ pub(crate) enum Event {
     /// Deletes and creates a topic in one metadata update.
     Recreate(usize, bool),
     /// Sets whether a principal may read a topic.
-    Access(u8, usize, bool),
+    TopicAcl(u8, usize, bool),
     /// Sets whether followers are authorized to fetch.
-    FollowerAccess(bool),
+    FollowerAcl(bool),
     /// Sets whether a follower is in the ISR.
     InSync(usize, i32, usize, bool),
     BrokerEpoch(usize),
-    CloserReplica(usize, i32, Option<u8>),
+    PreferredReplica(usize, i32, Option<u8>),
     Throttle(usize, i32, Throttled),
     RemoteReady(usize, i32, bool),
 }
@@ -77,9 +77,9 @@ pub(crate) struct Mark {
     pub(crate) change: Change,
 }
 
-impl World {
+impl BrokerState {
     pub(crate) fn new() -> Self {
-        let mut world = Self {
+        let mut broker_state = Self {
             topics: BTreeMap::new(),
             logs: BTreeMap::new(),
             denied: BTreeSet::new(),
@@ -88,9 +88,9 @@ impl World {
             next_id: 1,
         };
         for topic in TOPICS {
-            world.create(topic, true);
+            broker_state.create(topic, true);
         }
-        world
+        broker_state
     }
 
     pub(crate) fn name_of(&self, id: TopicId) -> Option<TopicName> {
@@ -132,27 +132,27 @@ impl World {
         let of_all = |rule| Mark { rule, partition: None, change: Change::Unspecified };
         match event {
             Event::Append(topic, partition, _) => {
-                of_log(topic, partition, Rule::E1, Change::Appended).into_iter().collect()
+                of_log(topic, partition, Rule::Append, Change::Appended).into_iter().collect()
             }
             Event::HighWatermark(topic, partition, _, _) => {
                 // The last stable offset cannot stay above the high watermark.
                 let marks = [
-                    of_log(topic, partition, Rule::E2, Change::HighWatermark),
-                    of_log(topic, partition, Rule::E3, Change::LastStableOffset),
+                    of_log(topic, partition, Rule::HighWatermark, Change::HighWatermark),
+                    of_log(topic, partition, Rule::LastStableOffset, Change::LastStableOffset),
                 ];
                 marks.into_iter().flatten().collect()
             }
             Event::LastStable(topic, partition, _) => {
-                of_log(topic, partition, Rule::E3, Change::LastStableOffset).into_iter().collect()
+                of_log(topic, partition, Rule::LastStableOffset, Change::LastStableOffset).into_iter().collect()
             }
             Event::LogStart(topic, partition, _, _) => {
-                of_log(topic, partition, Rule::E4, Change::LogStartOffset).into_iter().collect()
+                of_log(topic, partition, Rule::LogStartOffset, Change::LogStartOffset).into_iter().collect()
             }
             Event::Truncate(topic, partition, _) => {
-                of_log(topic, partition, Rule::E5, Change::Truncated).into_iter().collect()
+                of_log(topic, partition, Rule::Truncation, Change::Truncated).into_iter().collect()
             }
             Event::Leader(topic, partition, _) => {
-                of_log(topic, partition, Rule::E6, Change::Leadership).into_iter().collect()
+                of_log(topic, partition, Rule::Leadership, Change::Leadership).into_iter().collect()
             }
             Event::Create(topic, _) | Event::Delete(topic) | Event::Recreate(topic, _) => {
                 // The ids of the old topic and of the new one.
@@ -160,28 +160,28 @@ impl World {
                 let ids = [old, Some(self.next_topic_id())];
                 let marks = ids.into_iter().flatten().flat_map(|id| {
                     (0..PARTITIONS).map(move |partition| Mark {
-                        rule: Rule::E7,
+                        rule: Rule::TopicChange,
                         partition: Some((id, TOPICS[topic].to_owned(), partition)),
                         change: Change::Metadata,
                     })
                 });
                 marks.collect()
             }
-            Event::Access(..) | Event::FollowerAccess(_) => vec![of_all(Rule::E8)],
+            Event::TopicAcl(..) | Event::FollowerAcl(_) => vec![of_all(Rule::AclChange)],
             Event::InSync(topic, partition, _, _) => {
-                of_log(topic, partition, Rule::E11, Change::FollowerState).into_iter().collect()
+                of_log(topic, partition, Rule::FollowerState, Change::FollowerState).into_iter().collect()
             }
             Event::BrokerEpoch(_) => {
                 let logs = self.logs.iter();
                 let marks = logs.map(|((name, partition), log)| Mark {
-                    rule: Rule::E11,
+                    rule: Rule::FollowerState,
                     partition: Some((log.topic_id, name.clone(), *partition)),
                     change: Change::FollowerState,
                 });
                 marks.collect()
             }
-            Event::CloserReplica(topic, partition, _) => {
-                of_log(topic, partition, Rule::E12, Change::ReplicaSelection).into_iter().collect()
+            Event::PreferredReplica(topic, partition, _) => {
+                of_log(topic, partition, Rule::ReplicaSelection, Change::ReplicaSelection).into_iter().collect()
             }
             // No mark is needed: a partition whose data was withheld is visited again anyway.
             Event::Throttle(..) | Event::RemoteReady(..) => Vec::new(),
@@ -201,10 +201,10 @@ impl World {
                 self.delete(TOPICS[topic]);
                 self.create(TOPICS[topic], is_hosted);
             }
-            Event::Access(principal, topic, is_allowed) => {
+            Event::TopicAcl(principal, topic, is_allowed) => {
                 set(&mut self.denied, (principal, TOPICS[topic].to_owned()), !is_allowed);
             }
-            Event::FollowerAccess(is_allowed) => self.followers_are_authorised = is_allowed,
+            Event::FollowerAcl(is_allowed) => self.followers_are_authorised = is_allowed,
             Event::BrokerEpoch(follower) => {
                 *self.broker_epochs.entry(FOLLOWERS[follower]).or_insert(0) += 1;
             }
@@ -215,7 +215,7 @@ impl World {
             | Event::Truncate(topic, partition, _)
             | Event::Leader(topic, partition, _)
             | Event::InSync(topic, partition, _, _)
-            | Event::CloserReplica(topic, partition, _)
+            | Event::PreferredReplica(topic, partition, _)
             | Event::Throttle(topic, partition, _)
             | Event::RemoteReady(topic, partition, _) => {
                 if let Some(log) = self.logs.get_mut(&(TOPICS[topic].to_owned(), partition)) {
@@ -253,12 +253,12 @@ fn apply_to_log(log: &mut Log, event: Event) {
                 log.epoch_start = log.end;
             }
             LeaderEvent::Directory(is_online) => log.is_offline = !is_online,
-            LeaderEvent::Replica(follower, is_one) => {
-                set(&mut log.replicas, FOLLOWERS[follower], is_one);
+            LeaderEvent::Replica(follower, is_replica) => {
+                set(&mut log.replicas, FOLLOWERS[follower], is_replica);
             }
         },
         Event::InSync(_, _, follower, is_in) => set(&mut log.in_sync, FOLLOWERS[follower], is_in),
-        Event::CloserReplica(_, _, rack) => log.preferred_replica_rack = rack,
+        Event::PreferredReplica(_, _, rack) => log.preferred_replica_rack = rack,
         Event::Throttle(_, _, throttled) => log.throttled = throttled,
         Event::RemoteReady(_, _, is_ready) => log.is_remote_ready = is_ready,
         _ => {}
@@ -282,7 +282,7 @@ pub(crate) fn event(topics: usize) -> impl Strategy<Value = Event> {
         1 => Just(LeaderEvent::Resign),
         4 => Just(LeaderEvent::Lead),
         2 => mostly().prop_map(LeaderEvent::Directory),
-        2 => (0..2_usize, mostly()).prop_map(|(at, is_one)| LeaderEvent::Replica(at, is_one)),
+        2 => (0..2_usize, mostly()).prop_map(|(at, is_replica)| LeaderEvent::Replica(at, is_replica)),
     ];
     prop_oneof![
         18 => (at(), 1..4_u8).prop_map(|((topic, partition), n)| {
@@ -315,15 +315,15 @@ pub(crate) fn event(topics: usize) -> impl Strategy<Value = Event> {
             Event::Recreate(topic, is_hosted)
         }),
         2 => (0..2_u8, 0..topics, mostly()).prop_map(|(principal, topic, is_allowed)| {
-            Event::Access(principal, topic, is_allowed)
+            Event::TopicAcl(principal, topic, is_allowed)
         }),
-        2 => mostly().prop_map(Event::FollowerAccess),
+        2 => mostly().prop_map(Event::FollowerAcl),
         6 => (at(), 0..2_usize, mostly()).prop_map(|((topic, partition), follower, is_in)| {
             Event::InSync(topic, partition, follower, is_in)
         }),
         1 => (0..2_usize).prop_map(Event::BrokerEpoch),
         4 => (at(), select(&[None, None, Some(0), Some(1)])).prop_map(
-            |((topic, partition), rack)| Event::CloserReplica(topic, partition, rack),
+            |((topic, partition), rack)| Event::PreferredReplica(topic, partition, rack),
         ),
         6 => (at(), throttled).prop_map(|((topic, partition), throttled)| {
             Event::Throttle(topic, partition, throttled)

@@ -5,7 +5,7 @@ use kafka_coordination::fetch::{PartitionRead, Slot};
 
 /// The outcome of a read, field by field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Reading {
+pub(crate) struct ReadResult {
     pub(crate) error: ErrorCode,
     pub(crate) high_watermark: i64,
     pub(crate) log_start: i64,
@@ -17,9 +17,9 @@ pub(crate) struct Reading {
     pub(crate) aborted: Option<u32>,
 }
 
-impl Reading {
+impl ReadResult {
     /// A successful read without records.
-    pub(crate) const fn of(high_watermark: i64, log_start: i64) -> Self {
+    pub(crate) const fn ok(high_watermark: i64, log_start: i64) -> Self {
         Self {
             error: ErrorCode::None,
             high_watermark,
@@ -35,7 +35,7 @@ impl Reading {
 
     /// An error without offsets.
     pub(crate) const fn failed(error: ErrorCode) -> Self {
-        Self { error, ..Self::of(-1, -1) }
+        Self { error, ..Self::ok(-1, -1) }
     }
 
     /// Whether every response includes this result, whatever was reported before.
@@ -47,7 +47,7 @@ impl Reading {
     }
 
     /// Converts to the `PartitionRead` that a host passes in for `slot`.
-    pub(crate) fn at(&self, slot: Slot) -> PartitionRead {
+    pub(crate) fn to_read(self, slot: Slot) -> PartitionRead {
         let mut read = PartitionRead::new(slot, self.high_watermark, self.log_start)
             .with_error(self.error)
             .with_records(self.records);
