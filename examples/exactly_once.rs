@@ -215,7 +215,7 @@ impl Broker {
         call(shard, log, env)
     }
 
-    /// Starts a call. Its reply will be in `replies`.
+    /// Starts a coordinator call. Its reply will be stored in `replies`, under the returned id.
     fn start(&mut self, call: Call) -> RequestId {
         self.coordinators.next_request += 1;
         let request = RequestId(self.coordinators.next_request);

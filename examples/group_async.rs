@@ -196,7 +196,7 @@ impl Broker {
             groups.commit_offsets(id, &commit, env);
         });
         match response.await {
-            // A successful commit may still have errors for single partitions.
+            // A successful commit may still have errors for individual partitions.
             Ok(GroupAnswer::Offsets(OffsetsAnswer::Commit(Ok(refused)))) => refused.code(0),
             Ok(GroupAnswer::Offsets(OffsetsAnswer::Commit(Err(error)))) => error.code(),
             Ok(_) => ErrorCode::UnknownServerError,

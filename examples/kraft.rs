@@ -31,7 +31,7 @@ use std::error::Error;
 const LISTENER: &str = "CONTROLLER";
 const VOTERS: &str = "1@one:9093,2@two:9093,3@three:9093";
 
-/// A replica with the disk and the state machine of its host.
+/// A replica, with the log and the state machine that its host program keeps for it.
 struct Node {
     replica: Replica,
     random: SeededRandom,
@@ -113,7 +113,7 @@ impl Node {
         Ok(Self { replica, random, log: Vec::new(), applied: Vec::new(), is_cut_off: false })
     }
 
-    /// Executes the effects on the log and the state machine. The network executes `Send`.
+    /// Executes an effect on the log or the state machine. `Quorum` executes `Send` and `Reply`.
     fn execute_effect(&mut self, effect: ReplicaEffect, now: Monotonic) {
         let Self { replica, random, log, applied, .. } = self;
         match effect {
@@ -134,7 +134,7 @@ impl Node {
                 }
                 replica.applied(to, random, now);
             }
-            // A real host persists the first two. These nodes never restart, so they need not.
+            // A real host persists the election state and the epochs. These nodes never restart.
             ReplicaEffect::Persist(_)
             | ReplicaEffect::StartEpoch { .. }
             | ReplicaEffect::HighWatermark(_)

@@ -46,7 +46,7 @@ const APIS: [[i16; 3]; 6] = [[0, 3, 12], [1, 4, 17], [2, 1, 9], [3, 0, 12], [18,
 #[derive(Default)]
 struct Log {
     end: i64,
-    /// Batches by their end offset, exclusive.
+    /// Record batches, keyed by their last offset plus one.
     batches: BTreeMap<i64, Bytes>,
     // [
     producers: ProducerStates,

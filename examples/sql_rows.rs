@@ -1,7 +1,7 @@
 //! Producer state as rows of an SQL database. It validates and updates single entries with
 //! [`judge`] and [`ProducerEntry::apply`], without the state machine around them.
 //!
-//! A host that keeps its log in tables needs no snapshots and no replay: the batch and its
+//! A broker that keeps its log in tables needs no snapshots and no replay: the batch and its
 //! producer's entry are written in one database transaction, so a crash keeps both or neither.
 //!
 //! `cargo run --example sql_rows`
@@ -133,7 +133,7 @@ fn write_producer(
     Ok(())
 }
 
-/// Removes producers that have no open transaction and have not written after `last`.
+/// Removes producers that have no open transaction and have not written after the time `last`.
 fn expire(database: &Connection, last: Timestamp) -> rusqlite::Result<usize> {
     database.execute(
         "DELETE FROM producer WHERE last_timestamp <= ? AND transaction_offset IS NULL",

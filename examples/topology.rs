@@ -1,9 +1,10 @@
-//! A push, a crash, a recovery and a delete, step by step: the stored topology epoch, the plugin's
-//! content, and the broker's next action.
+//! The topology description of a streams group (KIP-1331) through a push, a crash, a recovery and a
+//! deletion. Each step prints the stored topology epoch, the plugin's content, and the broker's
+//! next action.
 //!
 //! `cargo run --example topology`
 
-#![allow(clippy::panic, reason = "a program that shows one way through, and no other")]
+#![allow(clippy::panic, reason = "a program that panics on an unexpected effect")]
 
 use kafka_coordination::topology::{
     Belief, Describe, Described, Description, Ending, Fencing, Groups, Heartbeat, InMemoryPlugin,
@@ -91,7 +92,7 @@ fn main() {
     println!("{}", "-".repeat(100));
     let nothing_left = broker.log.0.is_none() && broker.plugin.epoch(GROUP).is_none();
     println!("nothing is left: {nothing_left}");
-    assert!(nothing_left, "neither of the group nor in the plugin");
+    assert!(nothing_left, "the group and its description are deleted");
 }
 
 fn manager() -> TopologyManager {

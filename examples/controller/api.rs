@@ -30,7 +30,7 @@ pub(crate) enum Body {
 pub(crate) enum Decoded {
     /// A request that the node has to handle.
     Request(Body),
-    /// The response, which does not need the node.
+    /// A response that was built without the node.
     Response(Bytes),
 }
 
@@ -50,8 +50,8 @@ pub(crate) fn decode(frame: Bytes) -> Result<Decoded, WireError> {
     let is_other = OTHER_APIS
         .iter()
         .any(|(key, versions)| *key as i16 == api_key && versions.contains(&version));
-    // Replicas name the topic only by its id. A request by name reads the state machine of this
-    // node.
+    // Replicas name the topic only by its id. A fetch by topic name is a client's read of this
+    // node's state machine.
     let is_read = api_key == ApiKey::Fetch as i16 && version < FETCH_BY_ID;
     if is_other || is_read {
         let (_, request) = decode_request(frame)?;

@@ -25,15 +25,16 @@
 //! - `node/mod.rs` owns the replica: it passes in requests, responses and the time, and after each
 //!   executes the replica's effects in order. It is one loop on one thread, which may block on the
 //!   disk; nothing is locked.
-//! - `node/effects.rs` has a match arm for each effect, which shows what a host must do.
+//! - `node/effects.rs` has a match arm for each effect, which shows what a host (the program that
+//!   embeds the replica) must do.
 //! - `node/requests.rs` and `node/replies.rs` translate between Kafka's messages and the replica's.
 //! - `peers/` has a connection for each node that the replica sends requests to, and reports the
 //!   outcome of each request.
 //! - `storage/recovery.rs` rebuilds the replica's state from the files that a crash has left.
 //!
-//! All queues are bounded: a request is not read before there is room for it.
+//! All queues are bounded: a request is not read until there is capacity for it.
 //!
-//! It adds two APIs, so that clients can write and check records: `Produce` to partition 0 of
+//! The node adds two APIs, so that clients can write and check records: `Produce` to partition 0 of
 //! `__cluster_metadata` appends (`node/appends.rs`), and `Fetch` by that topic name reads the
 //! node's state machine (`node/reads.rs`). A leader writes no other data records, so in a quorum
 //! with Kafka's controllers it only takes part in elections and replication.
@@ -52,7 +53,7 @@ mod load;
 mod machine;
 mod node;
 mod peers;
-#[allow(dead_code, reason = "the broker draws more")]
+#[allow(dead_code, reason = "the broker uses more of this module")]
 #[path = "../broker/random.rs"]
 mod random;
 mod self_test;

@@ -20,7 +20,7 @@ pub(crate) struct Consumer {
     /// Whether it uses the consumer protocol (KIP-848).
     pub(crate) is_next: bool,
     pub(crate) member_id: String,
-    /// Its generation or epoch; 0 before it has joined.
+    /// The generation id or member epoch; 0 until the consumer has joined.
     epoch: i32,
     pub(crate) partitions: Vec<i32>,
     pub(crate) is_waiting: bool,
@@ -113,7 +113,7 @@ impl Consumer {
         }
     }
 
-    /// If the consumer leads its group, it computes the assignment.
+    /// Sends `SyncGroup`. The group leader computes the assignment for `members`.
     fn sync(&mut self, members: &[JoinedMember], host: &mut Host) {
         let mut assigned = Vec::new();
         for at in 0..members.len() {
@@ -142,7 +142,7 @@ impl Consumer {
         host.call(|it, env| it.sync(RequestId(self.number), &sync, env));
     }
 
-    /// Reads the next record of each partition, and commits that.
+    /// Reads the next record of each assigned partition, and commits the offset after it.
     pub(crate) fn read(&self, host: &mut Host, read: &mut BTreeMap<(i32, i64), u64>) {
         let (topic, topic_id, member_id) = (TOPIC, ORDERS, &*self.member_id);
         for &partition in &self.partitions {

@@ -1,6 +1,6 @@
-//! Two consumers of one group, with a vector as the log. The host restarts, and then the consumers
-//! migrate one by one from the classic protocol to the consumer protocol (KIP-848). Each record is
-//! read once.
+//! Two consumers of one group, with a vector as the log. The host (the broker that embeds the
+//! coordinator) restarts, and then the consumers migrate one by one from the classic protocol to
+//! the consumer protocol (KIP-848). Each record is read once.
 //!
 //! `cargo run --example group`
 
@@ -28,13 +28,14 @@ const TOPIC: &str = "orders";
 const ORDERS: TopicId = TopicId::from_u128(7);
 const PARTITIONS: i32 = 4;
 
-/// All that a host needs for groups.
+/// The state that a broker needs to coordinate groups.
 struct Host {
     groups: GroupCoordinator,
-    /// The partition of `__consumer_offsets`: all that outlives a crash.
+    /// The partition of `__consumer_offsets`, and the only state that survives a crash.
     log: Vec<(Vec<u8>, Option<Vec<u8>>)>,
     image: ClusterImage,
-    /// A broker takes a cryptographic generator, and draws `GroupConfig::with_hash_seed` from it.
+    /// In production, use a cryptographically secure generator, and generate the seed for
+    /// `GroupConfig::with_hash_seed` with it.
     random: SeededRandom,
     /// A broker has two clocks: a monotonic one for deadlines, and the wall clock for records.
     now: i64,
@@ -52,9 +53,8 @@ impl Host {
         call(&mut self.groups, &mut env);
         while let Some(effect) = self.groups.poll_effect() {
             match effect {
-                // Only plain writes come here. A host with transactions looks at `write.kind()`: a
-                // marker has no records, and is one control record in the log, with an offset of
-                // its own.
+                // This example has no transactions. A host with transactions checks `write.kind()`:
+                // a marker has no `records()`, but takes one offset in the log as a control record.
                 GroupEffect::Append(write) => {
                     let first = self.log.len() as i64;
                     let records = write.records();
@@ -66,18 +66,18 @@ impl Host {
                 GroupEffect::Answer { request, answer: response } => {
                     self.responses.push((request.0, response));
                 }
-                // A host that does not look topics up refuses regular expressions:
+                // A host that does not resolve regex subscriptions rejects them: see
                 // `TopicExpression::compiles`.
                 GroupEffect::Resolve { .. } => {}
             }
         }
     }
 
-    /// A new coordinator reads the log.
+    /// Simulates a crash: a new coordinator replays the log.
     fn crash(&mut self) {
         self.groups = GroupCoordinator::new(GroupConfig::default());
         for (key, value) in &self.log {
-            // One damaged record must not take the other groups of the partition with it.
+            // One corrupt record must not keep the partition's other groups from loading.
             if let Err(error) = self.groups.replay(key, value.as_deref()) {
                 println!("a record is left out: {error}");
             }

@@ -1,4 +1,4 @@
-//! The objects, and the logs that are made of them.
+//! The object store, and the partition logs that are stored in it.
 
 // [
 use kafka_coordination::producer::{
@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 const CORRUPT: i16 = 2;
 const NOT_LEADER: i16 = 6;
 
-/// Objects in a directory. An object is written whole, if there is none of its name.
+/// An object store in a directory. A put is atomic, and fails if the name exists.
 pub(crate) struct Store(pub(crate) PathBuf);
 
 impl Store {
@@ -44,7 +44,7 @@ impl Store {
 pub(crate) struct Log {
     prefix: String,
     pub(crate) end: i64,
-    /// Objects by the end offset of their records, exclusive.
+    /// Object names, keyed by the last offset of their batch plus one.
     objects: BTreeMap<i64, String>,
     // [
     producers: ProducerStates,
@@ -78,7 +78,7 @@ impl Log {
         Ok(Self { prefix, end, objects, producers })
     }
 
-    /// Appends a batch. Returns the offset of its first record, or the code of the error.
+    /// Appends a batch. Returns its base offset, or an error code.
     pub(crate) fn append(&mut self, store: &Store, mut batch: Vec<u8>) -> Result<i64, i16> {
         let base_offset = self.end;
         let records = records_in(&batch).ok_or(CORRUPT)?;
@@ -102,7 +102,7 @@ impl Log {
         }
         // ]
         let name = format!("{}{base_offset:020}", self.prefix);
-        // If another broker has written there, this one does not lead the partition any more.
+        // If the object exists, another broker has become the partition's leader.
         store.put_if_absent(&name, &batch).map_err(|_| NOT_LEADER)?;
         // [
         append.commit(SystemClock::new().timestamp());
@@ -112,7 +112,7 @@ impl Log {
         Ok(base_offset)
     }
 
-    /// The batch with the record at this offset, if there is one.
+    /// Reads the batch that contains `offset`. Returns no bytes if there is none.
     pub(crate) fn read(&self, store: &Store, offset: i64) -> Vec<u8> {
         let Some((_, name)) = self.objects.range(offset + 1..).next() else { return Vec::new() };
         let mut object = store.get(name).unwrap_or_default();
@@ -129,7 +129,7 @@ fn records_in(batch: &[u8]) -> Option<i64> {
 }
 
 // [
-/// The producer's entry may follow the batch.
+/// The size of an object's batch, without the producer's entry that may follow it.
 fn batch_size(object: &[u8]) -> usize {
     RecordBatch::read_first(object).map_or(0, |(batch, _)| batch.bytes().len())
 }

@@ -1,5 +1,5 @@
 //! A broker over an object store: each batch is an object of its own. It has its own wire types,
-//! and an async lock a partition.
+//! and an async lock per partition.
 //!
 //! The lines between `// [` and `// ]` add fetch sessions and idempotent producers. The rest does
 //! not use the crate. A producer's entry is stored in the object of its batch, so that both are
@@ -33,18 +33,18 @@ use wire::{Reader, Writer};
 
 /// The number of partitions of each topic.
 const PARTITIONS: i32 = 3;
-/// Key, lowest and highest version of `Produce`, `Fetch`, `ListOffsets`, `Metadata`, `ApiVersions`
-/// and `InitProducerId`.
+/// The API key, minimum version and maximum version of `Produce`, `Fetch`, `ListOffsets`,
+/// `Metadata`, `ApiVersions` and `InitProducerId`.
 const APIS: [[i16; 3]; 6] = [[0, 3, 3], [1, 7, 7], [2, 1, 1], [3, 1, 1], [18, 0, 0], [22, 0, 0]];
 
-/// By topic and partition.
+/// The logs, by topic and partition.
 type Logs = HashMap<(String, i32), Arc<Mutex<Log>>>;
 
 struct Broker {
     port: i32,
     store: Store,
     logs: SyncMutex<Logs>,
-    /// Changes with each append.
+    /// Signals each append to the delayed fetches.
     appended: watch::Sender<()>,
     // [
     producer_ids: AtomicI64,
@@ -205,7 +205,7 @@ impl Broker {
                 2 => self.list_offsets(&mut request, &mut response).await?,
                 3 => self.metadata(&mut request, &mut response)?,
                 18 => {
-                    // A client that sent a later version retries with this one.
+                    // A client that sent a newer version gets `UNSUPPORTED_VERSION`, and retries.
                     response.i16(if version == 0 { 0 } else { 35 }).count(APIS.len());
                     APIS.iter().flatten().for_each(|&number| {
                         response.i16(number);
@@ -227,7 +227,7 @@ impl Broker {
 }
 
 // [
-/// Partitions with their topics, which have no ids in these versions.
+/// Pairs each partition with its topic name. These versions have no topic ids.
 fn by_name<T: Copy>(topics: &wire::Topics<T>) -> impl Iterator<Item = (TopicId, &str, T)> {
     topics.iter().flat_map(|(name, items)| items.iter().map(|&it| (TopicId::ZERO, &**name, it)))
 }
@@ -244,7 +244,7 @@ async fn main() -> io::Result<()> {
     let store = Store(directory.into());
     std::fs::create_dir_all(&store.0)?;
     // [
-    // Each start claims a block of producer ids, so that none is given out twice.
+    // Each start claims a block of producer ids, so that none is assigned twice.
     let starts = store.list("start-")?.len();
     store.put_if_absent(&format!("start-{starts}"), &[])?;
     let first_id = i64::try_from(starts).unwrap_or(i64::MAX) << 32;
@@ -257,7 +257,7 @@ async fn main() -> io::Result<()> {
         appended: watch::Sender::new(()),
         // [
         producer_ids: AtomicI64::new(first_id),
-        // A broker takes a generator whose numbers clients cannot predict.
+        // In production, use a generator that clients cannot predict.
         sessions: SyncMutex::new((FetchCache::default(), SeededRandom::new(1))),
         clock: SystemClock::new(),
         // ]

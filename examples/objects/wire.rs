@@ -43,7 +43,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Topics, each with something for its partitions.
+/// Topic names, each with one item per partition.
 pub(crate) type Topics<T> = Vec<(String, Vec<T>)>;
 
 #[derive(Default)]

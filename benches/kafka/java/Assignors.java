@@ -25,7 +25,7 @@ import org.openjdk.jmh.annotations.State;
 /** The uniform assignor, when a member joins a group whose other members own all partitions. */
 @State(Scope.Thread)
 public class Assignors {
-    /** The members: so many of 100 have 5 partitions each, those of larger groups 10. */
+    /** The member count. Each member has 5 partitions in groups of up to 100, and 10 in larger groups. */
     @Param("100")
     public int size;
 

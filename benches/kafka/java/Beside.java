@@ -22,10 +22,10 @@ import org.openjdk.jmh.runner.options.VerboseMode;
 
 /** Measures Kafka's classes and the crate in turn, and prints a table of both. */
 public final class Beside {
-    /** What both sides do: Kafka's classes in a benchmark of this program, the crate in a case of a bench. # is the size. */
+    /** An operation, with its JMH benchmark and the crate's bench and case. # stands for the size. */
     private record Operation(String name, String kafka, String bench, String crate, int... sizes) {}
 
-    /** Nanoseconds, and how often the crate takes the time of its baseline. */
+    /** Times in nanoseconds, and the ratio of the crate's time to its baseline's. */
     private record Round(double kafka, double crate, double baseline, double overBaseline) {
         double overCrate() {
             return kafka / crate;
@@ -96,7 +96,7 @@ public final class Beside {
         new Operation("# voters from the bytes of a record",
             "Voters.fromBytes", "kraft", "voters/from bytes/#", 3));
 
-    /** What a bench prints of a case. */
+    /** The line that a bench prints for a case. */
     private static final Pattern RATIO =
         Pattern.compile("ratio (.+): baseline ([0-9.]+) ns, crate ([0-9.]+) ns, ratio ([0-9.]+)");
 
@@ -123,11 +123,11 @@ public final class Beside {
         }
         OperatingSystemMXBean system = ManagementFactory.getOperatingSystemMXBean();
         if (beside.isQuick || system.getSystemLoadAverage() > system.getAvailableProcessors()) {
-            System.err.println("Kafka's classes had no time to get warm: what they took here is far too much.");
+            System.err.println("The JVM had no time to warm up, so Kafka's times are far too high.");
         }
     }
 
-    /** The other cells of a row. */
+    /** Measures an operation. Returns the cells of its row that follow the name. */
     private String measure(Operation operation, int size) throws Exception {
         List<Round> rounds = new ArrayList<>();
         while (rounds.size() < (isQuick ? 1 : 5)) {
@@ -141,7 +141,7 @@ public final class Beside {
             digits(median(rounds, Round::overBaseline)) + "×");
     }
 
-    /** The median of several stretches after a warm-up, in a virtual machine that does nothing else. */
+    /** Returns the median of several JMH iterations after a warm-up, in a forked JVM. */
     private double kafka(Operation operation, int size) throws RunnerException {
         String heap = size < 1_000_000 ? "1g" : "4g";
         return new Runner(new OptionsBuilder()
@@ -154,7 +154,7 @@ public final class Beside {
             .warmupTime(TimeValue.milliseconds(100))
             .measurementIterations(isQuick ? 3 : 9)
             .measurementTime(TimeValue.milliseconds(100))
-            // The collector as Kafka's start script sets it up.
+            // The GC options of Kafka's start script.
             .jvmArgs("-Xms" + heap, "-Xmx" + heap, "-XX:+AlwaysPreTouch", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20",
                 "-XX:InitiatingHeapOccupancyPercent=35")
             .shouldFailOnError(true)
@@ -162,7 +162,7 @@ public final class Beside {
             .build()).runSingle().getPrimaryResult().getStatistics().getPercentile(50);
     }
 
-    /** The line that the bench prints of the case. With `--list` it leaves out what Criterion measures. */
+    /** Runs the bench, and returns its line for the case. `--list` skips the Criterion measurements. */
     private static MatchResult crate(Operation operation, int size) throws IOException, InterruptedException {
         String name = operation.crate.replace("#", Integer.toString(size));
         Process bench = new ProcessBuilder("cargo", "bench", "--quiet", "--features", "cluster", "--bench", operation.bench,
@@ -185,7 +185,7 @@ public final class Beside {
         return ns < 1e3 ? digits(ns) + " ns" : ns < 1e6 ? digits(ns / 1e3) + " µs" : digits(ns / 1e6) + " ms";
     }
 
-    /** Three digits, or all in front of the point. */
+    /** Formats with three significant digits, or as an integer if it has more. */
     private static String digits(double number) {
         return String.format(Locale.ROOT, number < 10 ? "%.2f" : number < 100 ? "%.1f" : "%.0f", number);
     }

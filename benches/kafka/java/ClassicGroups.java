@@ -27,19 +27,19 @@ import org.openjdk.jmh.annotations.State;
 @State(Scope.Thread)
 public class ClassicGroups {
     private static final int MEMBERS = 100, LARGE = 20;
-    /** A consumer that subscribes to one topic. */
+    /** The subscription of a consumer to one topic. */
     private static final byte[] METADATA = {0, 0, 0, 0, 0, 1, 0, 3, 'a', 'b', 'c', 0, 0, 0, 0, 9, 9};
     private static final byte[] ASSIGNMENT = new byte[50];
     private static final GroupHost.Client JOINS = new GroupHost.Client(9), OTHERS = new GroupHost.Client(5);
 
-    /** The groups; some of them are large. */
+    /** The group count, including the large groups. */
     @Param("1000")
     public int size;
 
     private final GroupHost host = new GroupHost();
     private final Visits visits = new Visits();
     private HeartbeatRequestData[] heartbeats;
-    /** Of the large groups: what each member sends, the leader first. */
+    /** For each large group, the JoinGroup request of each member, the leader's first. */
     private final List<List<JoinGroupRequestData>> joins = new ArrayList<>();
     private int next;
 
@@ -106,7 +106,7 @@ public class ClassicGroups {
         return answer;
     }
 
-    /** All members join again, the leader first, and sync. */
+    /** All members rejoin, the leader first, and sync. */
     @Benchmark
     public void rebalance() {
         List<JoinGroupRequestData> members = joins.get(next++ % LARGE);

@@ -19,7 +19,7 @@ public class CommittedOffsets {
     private static final int GROUPS = 1_000;
     private static final GroupHost.Client CLIENT = new GroupHost.Client(9);
 
-    /** The partitions of a commit. */
+    /** The partition count of a commit. */
     @Param("1")
     public int size;
 
@@ -41,7 +41,7 @@ public class CommittedOffsets {
         }
     }
 
-    /** What a group commits of the first partitions of a topic. */
+    /** An OffsetCommit request for the first partitions of a topic. */
     static OffsetCommitRequestData commit(String group, int partitions) {
         List<OffsetCommitRequestPartition> offsets = IntStream.range(0, partitions)
             .mapToObj(partition -> new OffsetCommitRequestPartition()

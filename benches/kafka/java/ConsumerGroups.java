@@ -21,7 +21,7 @@ import org.openjdk.jmh.annotations.State;
 public class ConsumerGroups {
     private static final GroupHost.Client CLIENT = new GroupHost.Client(1);
 
-    /** The groups. */
+    /** The group count. */
     @Param("1000")
     public int size;
 

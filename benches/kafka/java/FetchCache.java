@@ -12,7 +12,7 @@ import org.openjdk.jmh.annotations.State;
 /** A full cache of sessions of ten partitions each. */
 @State(Scope.Thread)
 public class FetchCache {
-    /** The sessions. */
+    /** The session count. */
     @Param("1000")
     public int size;
 
@@ -30,7 +30,7 @@ public class FetchCache {
         }
     }
 
-    /** A request of one of the sessions at random. */
+    /** An incremental fetch in a random session. */
     @Benchmark
     public FetchContext accepted() {
         int session = visits.next(size);

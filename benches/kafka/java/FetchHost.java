@@ -40,7 +40,7 @@ final class FetchHost {
         logs = new FetchResponseData.PartitionData[partitions];
         for (int partition = 0; partition < partitions; partition++) {
             int topic = partition / PARTITIONS_PER_TOPIC;
-            // The lower half is the topic's number, by which its logs are found.
+            // The lower half of the id is the topic's index, which locates its logs.
             Uuid id = new Uuid((topic + 1) * 0x9e3779b97f4a7c15L, topic);
             String name = names.computeIfAbsent(id, Uuid::toString);
             wanted.put(new TopicIdPartition(id, partition % PARTITIONS_PER_TOPIC, name),
@@ -49,7 +49,7 @@ final class FetchHost {
         }
     }
 
-    /** Finds or makes the session of a request. */
+    /** Finds or creates the session of a request. */
     FetchContext begin(FetchMetadata metadata, Map<TopicIdPartition, FetchRequest.PartitionData> changed) {
         clock.now++;
         return manager.newContext(VERSION, metadata, false, changed, List.of(), names);

@@ -15,7 +15,7 @@ import org.openjdk.jmh.annotations.State;
 public class FetchSessions {
     private static final MemoryRecords RECORDS = MemoryRecords.readableRecords(ByteBuffer.allocate(1_000));
 
-    /** The partitions of the session. */
+    /** The partition count of the session. */
     @Param("10")
     public int size;
 
@@ -24,7 +24,7 @@ public class FetchSessions {
 
     @Setup
     public void open() {
-        // The cache as a broker makes it by default.
+        // A broker's default cache config.
         host = new FetchHost(size, 1_000, 8, 120_000);
         var others = new FetchHost(FetchHost.PARTITIONS_PER_TOPIC, 0, 1, 0).wanted;
         for (int session = 0; session < 100; session++) {

@@ -19,12 +19,12 @@ import org.openjdk.jmh.annotations.Scope;
 import org.openjdk.jmh.annotations.Setup;
 import org.openjdk.jmh.annotations.State;
 
-/** The requests of a consumer that wants the same partitions forever. */
+/** Builds the fetch requests of a consumer whose partitions never change. */
 @State(Scope.Thread)
 public class Fetcher {
     private static final short VERSION = 18;
 
-    /** The partitions. */
+    /** The partition count. */
     @Param("10")
     public int size;
 

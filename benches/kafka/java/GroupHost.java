@@ -71,7 +71,7 @@ final class GroupHost {
     final GroupCoordinatorShard groups;
     private final SnapshottableCoordinator<GroupCoordinatorShard, CoordinatorRecord> versions;
     private final GroupCoordinatorRecordSerde format = new GroupCoordinatorRecordSerde();
-    /** The part of the log that the coordinator uses. */
+    /** The log end offset and the high watermark. */
     private long end, replicated;
     long bytes;
 
@@ -79,7 +79,7 @@ final class GroupHost {
         LogContext logContext = new LogContext();
         SnapshotRegistry snapshots = new SnapshotRegistry(logContext);
         TopicPartition partition = new TopicPartition("__consumer_offsets", 0);
-        // Assignments are made while a heartbeat waits for them.
+        // Compute assignments within the heartbeat, not on another thread.
         GroupCoordinatorConfig config = GroupCoordinatorConfig.fromProps(Map.of(
             "group.consumer.assignor.offload.enable", false,
             "group.streams.assignor.offload.enable", false,
@@ -99,7 +99,7 @@ final class GroupHost {
         versions = new SnapshottableCoordinator<>(logContext, snapshots, groups, partition);
     }
 
-    /** The log was read to its end. */
+    /** Completes loading, after all records were replayed. */
     void loaded(CoordinatorMetadataImage image) {
         written();
         groups.onLoaded(image);
@@ -110,7 +110,7 @@ final class GroupHost {
         end++;
     }
 
-    /** All records up to the end of the log are replicated. */
+    /** Advances the high watermark to the log end offset. */
     private void written() {
         if (end > replicated) {
             replicated = end;
@@ -171,7 +171,7 @@ final class GroupHost {
         }
     }
 
-    /** For regular expressions, which no group here has. */
+    /** The executor resolves regex subscriptions, which no group here has. */
     private static final class NoExecutor implements CoordinatorExecutor<CoordinatorRecord> {
         @Override
         public <R> boolean schedule(String key, TaskRunnable<R> task, TaskOperation<CoordinatorRecord, R> operation) {
@@ -188,7 +188,7 @@ final class GroupHost {
         }
     }
 
-    /** Counts groups and offsets, which is a part of the coordinator, but no requests. */
+    /** Metrics that count groups and offsets, which is coordinator work, but record no sensors. */
     private static final class Uncounted extends GroupCoordinatorMetrics {
         @Override
         public GroupCoordinatorMetricsShard newMetricsShard(SnapshotRegistry snapshots, TopicPartition partition) {

@@ -20,14 +20,14 @@ import org.openjdk.jmh.annotations.Scope;
 import org.openjdk.jmh.annotations.Setup;
 import org.openjdk.jmh.annotations.State;
 
-/** The hash of a topic with three replicas a partition, each in another rack, and of a group whose topic hashes are known. */
+/** The hash of a topic with three replicas per partition, each in another rack, and of a group whose topic hashes are known. */
 @State(Scope.Thread)
 public class Hashes {
     private static final List<String> RACKS = List.of("rack-aaa", "rack-bbb", "rack-ccc");
 
     private static final String NAME = name(0);
 
-    /** The partitions of the topic, and the topics of the group. */
+    /** The partition count of the topic, and the topic count of the group. */
     @Param("100")
     public int size;
 

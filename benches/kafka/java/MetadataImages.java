@@ -29,7 +29,7 @@ public class MetadataImages {
     private static final int PARTITIONS = 100_000;
     private static final MetadataRecordSerde SERDE = MetadataRecordSerde.INSTANCE;
 
-    /** The partitions of each topic. */
+    /** The partition count of each topic. */
     @Param("100")
     public int size;
 

@@ -7,12 +7,12 @@ import org.openjdk.jmh.annotations.Scope;
 import org.openjdk.jmh.annotations.Setup;
 import org.openjdk.jmh.annotations.State;
 
-/** Looks for offsets that have expired, of which there are none. Each group has those of 20 partitions. */
+/** An offset expiration check that finds nothing expired. Each group has offsets for 20 partitions. */
 @State(Scope.Thread)
 public class OffsetSweeps {
     private static final int OFFSETS_A_GROUP = 20;
 
-    /** The committed offsets. */
+    /** The number of committed offsets. */
     @Param("400000")
     public int size;
 

@@ -132,7 +132,7 @@ public class Partitions {
         }
     }
 
-    /** Without its thread, since nothing waits. */
+    /** Creates a purgatory without a reaper thread, since no operation is delayed. */
     private static <T extends DelayedOperation> DelayedOperationPurgatory<T> purgatory(String name) {
         return new DelayedOperationPurgatory<>(name, new SystemTimer(name), 1, 1_000, false, false);
     }

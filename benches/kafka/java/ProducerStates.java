@@ -22,12 +22,12 @@ import org.openjdk.jmh.annotations.Setup;
 import org.openjdk.jmh.annotations.State;
 import org.openjdk.jmh.annotations.TearDown;
 
-/** A batch of one record as {@code UnifiedLog} decides on it, and a start from a snapshot. */
+/** Validates a one-record batch as {@code UnifiedLog} does, and loads a producer snapshot. */
 @State(Scope.Thread)
 public class ProducerStates {
     private static final int BATCHES = 5;
     private static final long NOW = 1_000_000;
-    /** Where these fields stand in the header of a batch. */
+    /** The positions of these fields in the batch header. */
     private static final int PRODUCER_ID = 43, BASE_SEQUENCE = 53;
 
     @Param("1")
@@ -79,13 +79,13 @@ public class ProducerStates {
 
     @Benchmark
     public int fromSnapshot() throws IOException {
-        // A log that continues after the snapshot has it read again.
+        // A log end offset beyond the snapshot makes the manager reload the snapshot.
         states.truncateAndReload(0, BATCHES + 1, NOW);
         states.updateMapEndOffset(BATCHES);
         return states.producerIdCount();
     }
 
-    /** Returns whether the batch was there. */
+    /** Returns whether the batch is a duplicate. */
     private boolean append(long producer, int sequence) {
         header.putLong(PRODUCER_ID, producer).putInt(BASE_SEQUENCE, sequence);
         if (states.lastEntry(producer).flatMap(entry -> entry.findDuplicateBatch(batch)).isPresent()) {

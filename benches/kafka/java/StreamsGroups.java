@@ -29,7 +29,7 @@ import org.openjdk.jmh.annotations.State;
 public class StreamsGroups {
     private static final GroupHost.Client CLIENT = new GroupHost.Client(1);
 
-    /** The members. */
+    /** The member count. */
     @Param("10")
     public int size;
 
@@ -65,7 +65,7 @@ public class StreamsGroups {
         }
     }
 
-    /** Loads the coordinator with the topics of a topology of four subtopologies, and returns that. */
+    /** Loads the coordinator with the topics of a topology of four subtopologies, and returns the topology. */
     private Topology loadTopics() {
         MetadataDelta delta = new MetadataDelta.Builder().setImage(MetadataImage.EMPTY).build();
         List<Subtopology> subtopologies = new ArrayList<>();

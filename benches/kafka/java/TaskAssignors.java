@@ -23,7 +23,7 @@ import org.openjdk.jmh.annotations.State;
 public class TaskAssignors {
     private static final List<String> SUBTOPOLOGIES = List.of("0", "1", "2", "3");
 
-    /** The members. */
+    /** The member count. */
     @Param("10")
     public int size;
 

@@ -1,10 +1,10 @@
 package beside;
 
-/** Numbers in random order. */
+/** Generates pseudo-random indexes (xorshift). */
 public final class Visits {
     private long random = 0x9e3779b97f4a7c15L;
 
-    /** A number below {@code size}. */
+    /** Returns an index below {@code size}. */
     public int next(int size) {
         random ^= random << 13;
         random ^= random >>> 7;

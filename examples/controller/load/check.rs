@@ -10,8 +10,8 @@ use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::protocol::StrBytes;
 
-/// The last version of `Fetch` that names topics by name: with it a node serves the records of its
-/// own state machine.
+/// The last version of `Fetch` that has topic names. For such a fetch, a node serves the records of
+/// its state machine.
 const VERSION: i16 = 12;
 
 /// The `max_bytes` of each fetch.
@@ -105,8 +105,8 @@ mod tests {
         assert!(passes(&["run/0", "run/1", "other/1", "run/2", "run/3", "run/4", "run/9"]));
         assert!(!passes(&["run/1", "run/4"]), "lost");
         assert!(!passes(&["run/1", "run/2"]), "lost at the end");
-        assert!(!passes(&["run/1", "run/2", "run/2", "run/4"]), "doubled");
-        assert!(!passes(&["run/1", "run/4", "run/2"]), "moved");
-        assert!(!passes(&["run/1", "run/2", "run/4", "run/3"]), "one without a response, moved");
+        assert!(!passes(&["run/1", "run/2", "run/2", "run/4"]), "duplicated");
+        assert!(!passes(&["run/1", "run/4", "run/2"]), "reordered");
+        assert!(!passes(&["run/1", "run/2", "run/4", "run/3"]), "unacknowledged, reordered");
     }
 }

@@ -29,7 +29,7 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 /// The acknowledged records of a writer.
 #[derive(Clone, Debug)]
 pub(crate) struct Log {
-    /// The prefix of its records.
+    /// The prefix of each record's value.
     pub(crate) prefix: String,
     /// The numbers of the acknowledged records, ascending.
     pub(crate) acknowledged: Vec<u64>,

@@ -55,7 +55,7 @@ fn a_snapshot_restores_all_records() {
     for records in [Vec::new(), many, large] {
         let machine = with_records(&records);
         let bytes = machine.snapshot(&HEADER, 4, NOW).unwrap();
-        let mut loaded = with_records(&[b"of another past".to_vec()]);
+        let mut loaded = with_records(&[b"stale record".to_vec()]);
         loaded.load(OffsetAndEpoch::new(70_000, 4), &bytes).unwrap();
         assert!(loaded.records() == machine.records());
         assert_eq!(loaded.next_offset(), 70_000);

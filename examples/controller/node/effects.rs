@@ -1,4 +1,4 @@
-//! Executes the replica's effects.
+//! Executes the replica's effects: the I/O that it requests from its host.
 //!
 //! Each effect is complete before the next one is polled: a vote is on the disk before its response
 //! is sent.

@@ -1,4 +1,4 @@
-//! The node: a replica and its host.
+//! The node: a replica and its host, the code that does the replica's I/O.
 //!
 //! One loop owns everything. It passes an input or a timeout to the replica, and then executes all
 //! effects before it takes the next input. It runs on its own thread, so that disk I/O blocks no

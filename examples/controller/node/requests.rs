@@ -98,7 +98,7 @@ impl Node {
     }
 }
 
-/// Passes a response to the waiting connection; without a response the connection is closed.
+/// Passes a response to the waiting connection. If encoding has failed, the connection is closed.
 pub(super) fn send_response(reply: oneshot::Sender<Bytes>, response: Result<Bytes, WireError>) {
     if let Ok(response) = response {
         // The connection may have closed already.

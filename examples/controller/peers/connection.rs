@@ -18,7 +18,7 @@ use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until, timeout};
 
-/// The largest response that is accepted. It leaves room for the largest batch of the log, 8 MiB.
+/// The largest response that is accepted. It must exceed the largest batch of the log, 8 MiB.
 const MAX_RESPONSE: usize = 64 << 20;
 
 /// How long a connection may be idle before its task ends.
@@ -49,8 +49,8 @@ pub(super) async fn run(
                 timeout(IDLE_TIMEOUT, requests.recv()).await.ok().flatten()
             }
         };
-        // The replica sends a second request only after it has abandoned the first. The peer might
-        // delay that response for long, so the connection is closed.
+        // The replica sends a second request only after the first has timed out. The peer might
+        // delay the first response for a long time, so the connection is closed.
         match newer {
             Some(newer) => next = newer,
             None => return,
@@ -63,7 +63,7 @@ struct Connection {
     context: Arc<Context>,
     peer: Node,
     open: Option<Open>,
-    /// The earliest time of the next attempt.
+    /// The earliest time of the next attempt to connect.
     next_attempt: Instant,
     /// The last error that was printed for this peer.
     last_error: Option<String>,

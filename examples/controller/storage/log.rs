@@ -92,8 +92,8 @@ impl Log {
         }
         log.file.sync_all()?;
         for older in segments {
-            // A crash prevented its deletion. Its live records are in the other file, or in a
-            // snapshot.
+            // A crash prevented this segment's deletion. Its live records are in the newer segment,
+            // or in a snapshot.
             files::remove(&segment(directory, older))?;
         }
         Ok((log, cut))

@@ -153,7 +153,7 @@ fn meta_properties_is_read_as_java_reads_it() {
         assert_eq!(dir.open().unwrap().meta, meta, "{}", content.escape_ascii());
     }
     fs::write(&path, format!("{string}node.id=2\n")).unwrap();
-    assert!(dir.open().is_err(), "the last value counts");
+    assert!(dir.open().is_err(), "the last value of a key wins");
 }
 
 #[test]
@@ -189,7 +189,7 @@ fn the_election_state_survives_a_restart() {
     fs::write(dir.file("quorum-state.tmp"), "{").unwrap();
     assert_eq!(dir.open().unwrap().storage.election, Some(election));
     fs::write(dir.file("quorum-state"), "{").unwrap();
-    assert!(dir.open().is_err(), "a promise that cannot be read is not forgotten");
+    assert!(dir.open().is_err(), "an unreadable election state is an error");
 }
 
 #[test]
@@ -303,7 +303,7 @@ fn another_nodes_directory_is_refused() {
     assert!(dir.open().is_err());
     fs::write(&meta, content).unwrap();
     OpenOptions::new().append(true).open(&meta).unwrap().write_all(b"more=1\n").unwrap();
-    assert!(dir.open().is_ok(), "what is not known is passed over");
+    assert!(dir.open().is_ok(), "unknown properties are ignored");
 }
 
 #[test]

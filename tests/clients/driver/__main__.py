@@ -28,7 +28,7 @@ from process import Died, kill_all
 from programs import Missing, build, limit
 from stage import Stage
 
-# The whole run, installation included, is over by then.
+# The timeout of the whole run, including installation.
 RUN_SECONDS = 1800
 LOGS, DATA = WORK / "logs", WORK / "data"
 # Flags of the example broker: drop Produce responses, and assign groups without delay.
@@ -104,7 +104,7 @@ def main():
         for code in (71, 70):
             run_scenario(f"answer-{code}", scenarios.faults, kinds, code, switches=[f"--answer-{code}-once"])
         run_scenario("idempotent", exactly_once.idempotent, kinds, options.records, switches=(*stored(), LOSSES))
-    # They auto-create topics, which franz-go leaves to the application.
+    # These hosts rely on topic auto-creation, which franz-go does not request.
     host_clients = [kind for kind in kinds if kind != FRANZ_GO]
     for name, directory in (("memory", ()), ("objects", (hosts.directory(WORK),))):
         if host_clients and is_example:
@@ -133,13 +133,13 @@ def arguments():
         "--kafka", action="store_true", help="one node of Apache Kafka instead of the example broker"
     )
     parser.add_argument("--against", metavar="HOST:PORT", help="a broker that runs already, without its counters")
-    parser.add_argument("--only", default="", metavar="NAME[,NAME]", help="scenarios whose names start so (all)")
+    parser.add_argument("--only", default="", metavar="NAME[,NAME]", help="scenarios with these name prefixes (all)")
     parser.add_argument(
         "--records", type=int, default=100_000, metavar="N", help="of each partition in `idempotent` (100000)"
     )
     parser.add_argument("--program", metavar="PATH", help="a broker that is built already")
-    parser.add_argument("--record", action="store_true", help="write down what the tools print instead of comparing it")
-    parser.add_argument("--outcomes", metavar="FILE", help="where to write how each check came out, as JSON")
+    parser.add_argument("--record", action="store_true", help="record what the tools print instead of comparing it")
+    parser.add_argument("--outcomes", metavar="FILE", help="where to write the result of each check, as JSON")
     options = parser.parse_args()
     if unknown := set(options.clients) - set(names):
         parser.error(f"no such client: {', '.join(sorted(unknown))}")
@@ -147,13 +147,13 @@ def arguments():
 
 
 def stored():
-    """Has a broker keep its data, in small files and an empty directory."""
+    """Empties the data directory. Returns the flags that make a broker store small segments in it."""
     shutil.rmtree(DATA, ignore_errors=True)
     return f"--data-dir={DATA}", "--segment-bytes=262144"
 
 
 def installed(report, names):
-    """The command of each client; one that cannot be installed is left out, which CI takes for a failure."""
+    """Installs the clients and returns their commands. A failed installation is skipped, or with CI=true fails."""
     commands = {}
     for kind in KINDS + OLD_KINDS:
         if kind.name in names:

@@ -1,4 +1,4 @@
-"""The example broker: one process a scenario, its counters read while clients are connected."""
+"""The example broker: one process per scenario, whose counters are read while clients are connected."""
 
 import json
 import re
@@ -18,7 +18,7 @@ class Broker:
         self.start()
 
     def start(self, *switches):
-        """Starts the broker, on the same port as before. These switches count for this run only."""
+        """Starts the broker, on the same port as before. These flags apply to this run only."""
         self.process = Process("the broker", [*self._command, *switches, "--listen", self.address], self._log)
         self.address = self._await(r"127\.0\.0\.1:\d+")[0]
 
@@ -27,7 +27,7 @@ class Broker:
         self.process.kill()
 
     def await_log(self, text, count, seconds):
-        """Waits until the log of all its runs has the text so many times."""
+        """Waits until `text` occurs `count` times in the log, which spans restarts."""
         deadline = time.monotonic() + seconds
         while self._log.read_text(errors="replace").count(text) < count:
             if time.monotonic() > deadline:
@@ -35,12 +35,12 @@ class Broker:
             time.sleep(0.05)
 
     def stats(self):
-        """The counters as they are now."""
+        """Returns the broker's current counters."""
         self.process.signal(signal.SIGUSR1)
         return self._counters()
 
     def stop(self):
-        """Ends the broker; its last counters."""
+        """Stops the broker. Returns its final counters."""
         self.process.signal(signal.SIGTERM)
         last = self._counters()
         if self.process.ended(10) != 0:
@@ -58,7 +58,7 @@ class Broker:
 
 
 def flat(counters):
-    """The same counters with the fetches of each kind beside the others: `fetches_full` and so on."""
+    """Flattens the nested fetch counters into top-level keys: `fetches_full` and so on."""
     fetches = {f"fetches_{kind}": count for kind, count in counters["fetches"].items()}
     clients = {"clients": [flat(client) for client in counters["clients"]]} if "clients" in counters else {}
     return {**counters, **fetches, **clients}

@@ -7,8 +7,7 @@ from process import Process
 
 Record = namedtuple("Record", "topic partition offset value")
 
-# A command takes the polls it was given at the very most, and each poll a few milliseconds; or the records that it was
-# given, and what a client waits before it sends them again.
+# The timeout of a command. It must cover all polls of a `poll`, or the retry backoffs of a producer.
 COMMAND_SECONDS = 120
 
 
@@ -53,7 +52,7 @@ class Client:
 
 
 class Batch(namedtuple("Batch", "topic partitions start count label")):
-    """Numbered records of a topic: number n lies in partition n % partitions at offset n / partitions."""
+    """Numbered records of a topic: record n is in partition n % partitions, at offset n // partitions."""
 
     def produced_by(self, client):
         client.do("produce", *self)
@@ -67,7 +66,7 @@ class Batch(namedtuple("Batch", "topic partitions start count label")):
 
 
 def difference(records, *batches):
-    """Where the records are not exactly those of the batches, each once and in order; empty if they are."""
+    """Describes the first difference between the records and the batches. Empty if they are equal."""
     expected, seen = {}, defaultdict(list)
     for batch in batches:
         expected.update(batch.logs())

@@ -1,4 +1,4 @@
-"""What was checked, and what the broker saw of each client."""
+"""The results of the checks, and the APIs and fetch sessions that each client used."""
 
 import json
 from collections import defaultdict
@@ -12,7 +12,7 @@ class ClientReport(Report):
         super().__init__()
         self._seen = {}
         self._scenario = "installation"
-        # By scenario and check: empty where the check held, else what was wrong.
+        # By scenario and check: the failure detail, or an empty string if the check passed.
         self._outcomes = defaultdict(dict)
 
     def begin(self, scenario):
@@ -29,7 +29,7 @@ class ClientReport(Report):
         super().fail(what, detail)
 
     def _note(self, what, outcome):
-        """The same check may come more than once in a scenario."""
+        """Records an outcome. A check that repeats within a scenario gets a numbered name."""
         outcomes = self._outcomes[self._scenario]
         times = 1
         while (name := what if times == 1 else f"{what} ({times})") in outcomes:
@@ -37,7 +37,7 @@ class ClientReport(Report):
         outcomes[name] = outcome
 
     def saw(self, stats):
-        """Adds up what a broker saw of each client's software."""
+        """Adds a broker's counters to the totals of each client software."""
         for seen in stats["clients"]:
             if not seen["apis"]:
                 continue

@@ -62,7 +62,7 @@ def command_line(report: Report, broker: Broker, stage: Stage, program: Path) ->
 
 
 def on_terminal(program: Path, *arguments: str, rust_log: str = "") -> str:
-    """What a terminal shows of a broker that opens one fetch session, and is then stopped."""
+    """Runs a broker on a pseudo-terminal, opens one fetch session, stops the broker, and returns its output."""
     terminal, child = pty.openpty()
     command, environment = [program, "--listen=0", *arguments], {**os.environ, "RUST_LOG": rust_log}
     with subprocess.Popen(command, stdout=child, stderr=child, env=environment) as process:

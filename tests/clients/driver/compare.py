@@ -1,6 +1,6 @@
-"""Takes the clients through the scenarios with one node of Apache Kafka and with the example broker.
+"""Runs the scenarios against one node of Apache Kafka and against the example broker.
 
-Prints the checks that come out differently. The arguments are those of tests/clients/run.
+Prints the checks whose results differ. The arguments are those of tests/clients/run.
 """
 
 import json
@@ -46,7 +46,7 @@ def outcomes(name, *arguments):
 
 
 def differences(kafka, example):
-    """The checks that hold with one of them only, or fail differently."""
+    """Yields the checks that pass with only one of the brokers, or fail differently."""
     for scenario, checks in kafka.items():
         others = example.get(scenario, {})
         for check in {**checks, **others}:

@@ -68,11 +68,11 @@ def transactions(report: Report, broker: Broker, client: Client, topic: str) -> 
 
 
 def await_log(broker: Broker, topic: str, markers: int, is_open: bool) -> None:
-    """Waits until the log has so many markers, and records behind them or none."""
+    """Waits until the log has `markers` markers, and ends with records if `is_open`, or else with a marker."""
     deadline = time.monotonic() + TIMEOUT_SECONDS
     while time.monotonic() < deadline:
         log = [batch.is_marker for batch in stored.batches(broker.address, topic)]
         if log and sum(log) == markers and log[-1] != is_open:
             return
         time.sleep(0.05)
-    raise Failed(f"{topic} does not get {markers} markers{' and records behind them' * is_open}")
+    raise Failed(f"{topic} does not get {markers} markers{' and records after them' * is_open}")

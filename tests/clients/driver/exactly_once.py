@@ -7,7 +7,7 @@ from collections import defaultdict
 from client import Batch, Failed
 from scenarios import consume, own
 
-# Of each topic that a client writes.
+# The partition count of each topic.
 PARTITIONS = 2
 # Records of one transaction, over all partitions.
 TRANSACTION = 30
@@ -43,7 +43,7 @@ def idempotent(report, broker, connect, kinds, count):
         written = [mine["records_appended"] for mine in seen]
         report.check(f"{kind.name}: {written} records written before and after the kill", all(written), written)
         duplicates, lost = (sum(mine[name] for mine in seen) for name in ("duplicates", "responses_dropped"))
-        what = f"{kind.name}: {duplicates} of its batches came again, {lost} responses were lost"
+        what = f"{kind.name}: {duplicates} of its batches were duplicates, {lost} responses were lost"
         report.check(what, duplicates > 0 and lost > 0, seen)
     recovery = after["recovery"]
     loaded, replayed = recovery["snapshots_loaded"], recovery["batches_replayed"]
@@ -67,7 +67,7 @@ def together(clients, commands):
 
 
 def await_appended(broker, counts):
-    """Waits until each client has written more records than that; the broker's counters then."""
+    """Waits until each client has appended more records than its entry in `counts`. Returns the counters."""
     deadline = time.monotonic() + 60
     while time.monotonic() < deadline:
         stats = broker.stats()
@@ -78,13 +78,13 @@ def await_appended(broker, counts):
 
 
 def transactions(report, broker, connect, kinds):
-    """Each client commits, aborts and is fenced by another of its transactional id; all read what it wrote."""
+    """Each client commits, aborts, and is fenced by a new producer with its transactional id. All read the result."""
     clients = {kind: connect(kind) for kind in kinds}
     topics = {kind: f"transactions-{kind.name}" for kind in kinds}
     committed, written = defaultdict(list), defaultdict(int)
 
     def send(kind, client):
-        """One transaction's records, which are not ended yet."""
+        """Begins a transaction and sends its records, without ending it."""
         client.do("begin")
         batch = Batch(topics[kind], PARTITIONS, written[kind], TRANSACTION, kind.name)
         client.do("send", *batch)
@@ -110,7 +110,7 @@ def transactions(report, broker, connect, kinds):
         total = sum(written.values())
         records = client.do("poll", 2000, total)
         report.check(
-            f"{kind.name}: reads all {total} records while it does not mind", len(records) == total, len(records)
+            f"{kind.name}: reads all {total} records with read_uncommitted", len(records) == total, len(records)
         )
         client.do("committed")
         client.do("assign", *assigned)
@@ -151,14 +151,14 @@ def transactions(report, broker, connect, kinds):
 
 
 def read_committed(report, kind, client, topics, committed, what):
-    """The client reads exactly those batches. Their offsets rise, with gaps where markers are."""
+    """Checks that the client reads exactly the `committed` batches. Offsets increase, with gaps for markers."""
     wanted = defaultdict(list)
     for batches in committed.values():
         for batch in batches:
             for key, records in batch.logs().items():
                 wanted[key] += [value for _, value in records]
     total = sum(map(len, wanted.values()))
-    # Some polls more: what should not come may take a while.
+    # Poll some more, to catch records that must not be delivered.
     records = client.do("poll", 2000, total) + client.do("poll", 40, 0)
     seen, offsets = defaultdict(list), defaultdict(list)
     for record in records:

@@ -11,7 +11,7 @@ REFRESH_ROUNDS = 15
 
 
 class Grown(Batch):
-    """Records of a topic that had four partitions before: where it is new its offsets start at 0."""
+    """Records of a topic that had four partitions before. In the added partitions, offsets start at 0."""
 
     def logs(self):
         skipped = self.start // self.partitions
@@ -22,7 +22,7 @@ class Grown(Batch):
 
 
 def classic(report, broker, stage, kind):
-    """Two members share a topic, each record comes once; one leaves, the other takes over; a third resumes."""
+    """Two members consume each record of a topic once. One leaves and the other takes over; a later one resumes."""
     name, client = kind.name, stage(kind)
     topic = f"shared-{name}"
     client.do("create", topic, 12)
@@ -54,7 +54,7 @@ def classic(report, broker, stage, kind):
 
 
 def consumer_protocol(report, broker, stage, kind):
-    """The broker assigns (KIP-848), and gives out what is added to a topic and to a subscription."""
+    """The broker assigns (KIP-848), including partitions added to a topic and topics added to a subscription."""
     name, client = kind.name, stage(kind)
     first, second = f"next-{name}", f"more-{name}"
     client.do("create", first, 4)
@@ -101,7 +101,7 @@ def consumer_protocol(report, broker, stage, kind):
 
 
 def stable_counters(broker, group):
-    """The counters of the groups, once the members know what has happened."""
+    """Polls for several heartbeat intervals, and returns the broker's group counters."""
     for _ in range(REFRESH_ROUNDS):
         group.poll()
     stats = broker.stats()
@@ -109,7 +109,7 @@ def stable_counters(broker, group):
 
 
 def bumped(report, broker, name, why, before, times):
-    """Checks how often the group epoch has risen since."""
+    """Checks that the group epoch was bumped `times` times since the counters `before`."""
     if stats := broker.stats():
         risen = stats["groups"]["epoch_bumps"] - before["epoch_bumps"]
         report.check(f"{name}: {why}: {times} new epochs of the group", risen == times, stats["groups"])

@@ -1,4 +1,4 @@
-"""The small example hosts: each record arrives once and in order although responses are lost."""
+"""The small example brokers (hosts of the crate): each record arrives once and in order despite lost responses."""
 
 import re
 import shutil
@@ -19,7 +19,7 @@ PRODUCE, FETCH = 0, 1
 
 
 class Host:
-    """An example that serves on a port of the loopback address, and sends clients to the proxy in front of it."""
+    """An example broker on a loopback port, which advertises the proxy in front of it."""
 
     def __init__(self, program, log, *arguments):
         with socket.create_server(("127.0.0.1", 0)) as free:
@@ -38,11 +38,11 @@ class Host:
         self._process.kill()
 
     def stop(self):
-        """Nothing: it has no counters, and ends with the scenario."""
+        """Does nothing: the host has no counters, and is killed when the scenario ends."""
 
 
 class Lossy:
-    """A proxy between clients and a host. In place of some Produce responses it closes the connection."""
+    """A proxy between clients and a host. It closes the connection instead of forwarding some Produce responses."""
 
     def __init__(self, port):
         self.lost = self.incremental = self.full = self._responses = 0
@@ -82,7 +82,7 @@ class Lossy:
 
     def _count(self, request, version):
         (client_id,) = unpack_from(">h", request, 12)
-        # Tagged fields follow the client's name from version 12 on, and the replica's id comes first up to version 14.
+        # Tagged fields follow the client id from version 12 on, and the replica id comes first up to version 14.
         start = 14 + max(client_id, 0) + (version >= 12) + 4 * (version < 15) + 13
         session, epoch = unpack_from(">ii", request, start)
         self.incremental += session != 0 and epoch > 0
@@ -104,7 +104,7 @@ def frame(peer):
 
 
 def exactly_once(report, host, connect, kinds, restarts):
-    """Each client writes and reads a topic of its own; a host that stores what it has is killed in between."""
+    """Each client writes and reads its own topic. With `restarts`, the host is killed halfway through the writes."""
     proxy = host.proxy
     for kind in kinds:
         client = connect(kind)
@@ -126,7 +126,7 @@ def exactly_once(report, host, connect, kinds, restarts):
 
 
 def directory(work):
-    """An empty one for the host's objects."""
+    """Deletes the directory for the host's objects, and returns its path."""
     path = work / "objects"
     shutil.rmtree(path, ignore_errors=True)
     return str(path)

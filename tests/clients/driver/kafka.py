@@ -11,7 +11,7 @@ from programs import run
 
 START_SECONDS = 60
 PLUGIN = "org.apache.kafka.server.streams.InMemoryTopologyDescriptionPlugin"
-# The switches of the example broker that Kafka has a property for. It has no counterpart of the others.
+# The flags of the example broker that have a Kafka property. Other flags, except --config, are ignored.
 PROPERTIES = {
     "--heartbeat": "group.consumer.heartbeat.interval.ms",
     "--rebalance-delay": "group.initial.rebalance.delay.ms",
@@ -30,7 +30,7 @@ class KafkaNode:
         properties = directory / "server.properties"
         lines = (f"{name}={value}\n" for name, value in configs(self.address, controller, directory, switches).items())
         properties.write_text("".join(lines))
-        # One replica has no others that are eligible to lead, and the example broker does without this feature.
+        # Eligible leader replicas are of no use with one replica, and the example broker lacks the feature.
         words = "--standalone", "--cluster-id=clients", "--feature=eligible.leader.replicas.version=0"
         run(*java("kafka.tools.StorageTool", "format", *words, f"--config={properties}"))
         self._command, self._log = java("kafka.Kafka", str(properties), options=options), log

@@ -1,4 +1,4 @@
-"""Consumers under which the broker is killed, one of them Kafka's own program, which waits for its topic."""
+"""Consumers continue after the broker is killed. One is Kafka's console consumer, started before its topic exists."""
 
 import time
 
@@ -11,7 +11,7 @@ TIMEOUT_SECONDS = 60
 
 
 class Console:
-    """Kafka's console consumer, with the consumer protocol, of all topics that match a pattern."""
+    """Kafka's console consumer with the consumer protocol, subscribed to a pattern."""
 
     def __init__(self, stage, pattern):
         # It matches the pattern itself, at the configured metadata refresh interval.
@@ -32,14 +32,14 @@ class Console:
 
 
 def killed(report, broker, stage, kinds):
-    """The console consumer starts before there is a topic for it. It and a member of each client outlive the broker."""
+    """The console consumer and a member of each client keep consuming after the broker is killed."""
     console, client = Console(stage, "later.*"), stage(JAVA)
     await_member(broker)
     first = Batch("later-1", 4, 0, 400, "first")
     client.do("create", first.topic, first.partitions)
     first.produced_by(client)
     console.prints(first)
-    report.check("the console consumer gets a topic that comes after it", True)
+    report.check("the console consumer gets a topic that is created later", True)
     # The console consumer stands for the Java client with the consumer protocol.
     protocols = [(kind, "classic") for kind in kinds]
     protocols += [(kind, "consumer") for kind in kinds if kind.name in NEXT_GENERATION and kind != JAVA]

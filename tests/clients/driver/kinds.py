@@ -13,7 +13,7 @@ HERE = Path(__file__).resolve().parents[1]
 WORK = HERE / ".work"
 JARS, CLASSES = WORK / "java" / "jars", WORK / "java" / "classes"
 
-# Options of the JVM for programs that do not live long enough to gain from the second compiler.
+# JVM options for programs that exit too soon to gain from the C2 compiler.
 SHORT_LIVED = ("-Xmx512m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1")
 
 _run = partial(run, directory=HERE)
@@ -66,7 +66,7 @@ def _kafkajs() -> list[str]:
 
 
 def _kcat() -> list[str]:
-    """Unpacks the distribution's packages below WORK, which takes no root and installs nothing."""
+    """Unpacks the distribution's packages below WORK, which needs no root and installs nothing."""
     root = WORK / "kcat"
     kcat = root / "usr" / "bin" / "kcat"
     if not kcat.exists():
@@ -87,7 +87,7 @@ def _kcat() -> list[str]:
     return ["env", f"LD_LIBRARY_PATH={libraries}", sys.executable, "-B", str(program), str(kcat)]
 
 
-# The tests that franz-go is tested with.
+# The binary of franz-go's own test suite.
 OWN_TESTS = WORK / "go" / "kgo.test"
 
 

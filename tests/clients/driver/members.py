@@ -1,4 +1,4 @@
-"""Members of consumer groups: a process each, beside the one that creates and produces."""
+"""Members of consumer groups. Each is a process, separate from the client that creates topics and produces."""
 
 import time
 from collections import defaultdict
@@ -6,7 +6,7 @@ from pathlib import Path
 
 from client import Client, difference
 
-# Polls of a round: a member is left alone for no longer than these take.
+# The polls per round. It bounds how long a member goes without polling.
 ROUND = 20
 # A rebalance takes a few heartbeats, of three seconds each with the clients' defaults.
 TIMEOUT_SECONDS = 60
@@ -14,7 +14,7 @@ TIMEOUT_SECONDS = 60
 
 class Member(Client):
     def __init__(self, kind, command, group, protocol, address, log, configs):
-        """The configs are the client's own, which only the Java client and confluent-kafka take."""
+        """`configs` are client configs, which only the Java client and confluent-kafka accept."""
         super().__init__(kind, [*_program(command), group, protocol], address, log, *configs)
 
     def assignment(self):
@@ -24,29 +24,29 @@ class Member(Client):
 
 
 def _program(command):
-    """The member's program, which lies beside the client's and is named alike."""
+    """Returns the member's command: the client's, with `member` for `client` in the program's name."""
     *start, last = command
     path = Path(last)
     return [*start, str(path.with_name(path.name.replace("client", "member").replace("Client", "Member")))]
 
 
 class Group:
-    """The members of one group, polled side by side, and what they have consumed."""
+    """The members of one group, polled concurrently, and what they have consumed."""
 
     def __init__(self, start, protocol):
         self._start = start
-        # Of the members that join from now on.
+        # The `group.protocol` of the members that join from now on.
         self.protocol = protocol
         self.members = []
         self.joined = 0
-        # What was consumed, and beside each record the number of the member that it came to.
+        # The consumed records, and at the same index the number of the member that consumed each.
         self.records = []
         self.readers = []
-        # What is done in each round of polls besides.
+        # A callback that runs during each round of polls.
         self.meanwhile = None
 
     def join(self, *topics, command="subscribe"):
-        """One more member."""
+        """Starts a member and subscribes it."""
         member = self._start(self.protocol)
         self.joined += 1
         member.number = self.joined
@@ -69,7 +69,7 @@ class Group:
             self.readers += [member.number] * len(records)
 
     def until(self, holds):
-        """Polls until something holds. Whether it does."""
+        """Polls until `holds()` is true or the timeout elapses. Returns its last result."""
         deadline = time.monotonic() + TIMEOUT_SECONDS
         while time.monotonic() < deadline:
             if holds():
@@ -89,7 +89,7 @@ class Group:
         return set(self.readers) >= {member.number for member in self.members}
 
     def shown(self):
-        """What the members have, for a report."""
+        """Formats each member's partition count per topic, for a report."""
         counts = [defaultdict(int) for _ in self.members]
         for count, member in zip(counts, self.members, strict=True):
             for topic, _ in member.assignment():
@@ -97,7 +97,7 @@ class Group:
         return ", ".join(str(dict(count)) for count in counts)
 
     def consumes(self, *batches):
-        """Polls until all records of the batches have come, and a little longer; where they differ, or empty."""
+        """Polls until all records of the batches are consumed, and a little longer. Returns the `difference`."""
         self.until(lambda: len(self.records) >= sum(batch.count for batch in batches))
         for _ in range(5):
             self.poll()

@@ -1,4 +1,4 @@
-"""Tests that a client's own authors run it with."""
+"""Runs tests from a client's own test suite against the broker."""
 
 import re
 import time

@@ -3,14 +3,14 @@
 from client import Batch
 from groups import consume, share
 
-# How often the client looks for topics that match, where it is the client that does.
+# Where the client matches the pattern itself, it does so at each metadata refresh.
 SHORT_INTERVALS = {"classic": ["topic.metadata.refresh.interval.ms=500", "heartbeat.interval.ms=500"]}
 SHORT_INTERVALS["consumer"] = SHORT_INTERVALS["classic"][:1]
 
 
 def pattern(report, broker, stage, kind):
     name, client = kind.name, stage(kind)
-    # Offsets are committed to the first one.
+    # The topics that should exist. Offset commits create `__consumer_offsets`.
     there = {"__consumer_offsets"}
     for protocol in ("classic", "consumer"):
         what = f"{name} ({protocol})"

@@ -52,7 +52,7 @@ def rolling(report, broker, stage, kind):
 
 
 def handed_over(report, name, group, written):
-    """Each record came to one member of all that there were, and each of them took its part."""
+    """Checks that each record was consumed by exactly one member, and that every member consumed some."""
     readers = defaultdict(list)
     for record, reader in zip(group.records, group.readers, strict=True):
         readers[record.partition, record.offset, record.value].append(reader)

@@ -1,15 +1,15 @@
-"""What the clients go through, and what must hold of the records and of the broker's counters."""
+"""The fetch session scenarios, with their checks of the records and of the broker's counters."""
 
 from client import Batch, Failed, difference
 
 # A fetch that finds nothing completes after the clients' maximum wait of 20 ms, and a poll lasts 5 ms.
 IDLE_POLLS = 1000
-# Polls that a client gets for records that are there: many times what it needs, at the most.
+# The maximum number of polls for records that exist. It is many times what a client needs.
 MAX_POLLS = 4000
 
 
 def consume(report, what, client, *batches):
-    """Polls until as many records have come as the batches have, and compares."""
+    """Polls until the client has as many records as the batches, and checks that they are equal."""
     records = client.do("poll", MAX_POLLS, sum(batch.count for batch in batches))
     found = difference(records, *batches)
     report.check(f"{client.kind.name}: {what}", not found, found)
@@ -58,7 +58,7 @@ def life(report, broker, connect, kind):
 
 
 def own(stats, kind):
-    """The counters of this client alone, under the name that it gave to the broker."""
+    """Returns the counters of one client, found by its client software name."""
     for client in stats["clients"]:
         if client["name"] == kind.software:
             return client
@@ -66,12 +66,12 @@ def own(stats, kind):
 
 
 def rise(before, after):
-    """By how much each counter has risen."""
+    """Returns the increase of each counter."""
     return {name: count - before.get(name, 0) for name, count in after.items() if isinstance(count, int)}
 
 
 def idle(report, kind, before, after):
-    """Between the two readings the client did nothing but poll."""
+    """Checks the counters from before and after a period in which the client only polled."""
     if after is None:
         return
     risen, mine = rise(before, after), own(after, kind)
@@ -96,7 +96,7 @@ def idle(report, kind, before, after):
 
 
 def check_final_counters(report, kind, stats):
-    """The client has gone through everything and is still connected."""
+    """Checks the counters at the end of the scenario, while the client is still connected."""
     if stats is None or not kind.sessions:
         return
     mine = own(stats, kind)
@@ -109,7 +109,7 @@ def check_final_counters(report, kind, stats):
 
 
 def closed(report, kinds, before, after):
-    """Consumers were closed between the two readings."""
+    """Checks the session count from before and after the consumers were closed."""
     if after is None:
         return
     left = before["sessions"] - sum(1 for kind in kinds if kind.sessions and kind.closes)

@@ -1,4 +1,4 @@
-"""The clients of one scenario and the members of its groups, each with a log of its own."""
+"""Starts the clients and group members of one scenario, each with its own log file."""
 
 from itertools import count
 
@@ -9,7 +9,7 @@ from process import Process
 
 
 class Stage:
-    """Called with a kind of client it connects one."""
+    """Calling an instance with a client kind starts such a client."""
 
     def __init__(self, scenario, commands, address, logs):
         self._scenario, self._commands, self._logs = scenario, commands, logs
@@ -20,7 +20,7 @@ class Stage:
         return Client(kind, self._commands[kind], self.address, self.log(kind.name))
 
     def group(self, kind, name, protocol="classic", configs=None):
-        """A group of such clients. Its configs by protocol, each NAME=VALUE, are passed on to the members."""
+        """Creates a group of this client kind. `configs` maps a protocol to its members' NAME=VALUE configs."""
 
         def start(protocol):
             log = self.log(f"member-{next(self._numbers)}")
@@ -31,7 +31,7 @@ class Stage:
         return Group(start, protocol)
 
     def java(self, program, *arguments, options=SHORT_LIVED):
-        """Starts a Java program, one of Kafka's or of those beside the client's, by the name of its class."""
+        """Starts a Java program, Kafka's or one in ../java, by the name of its class."""
         log = self.log(f"{program.rpartition('.')[2]}-{next(self._numbers)}")
         return Process(program, java(program, *arguments, options=options), log)
 

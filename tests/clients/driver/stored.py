@@ -1,4 +1,4 @@
-"""What a broker has stored, read without a client in between: with requests in old, simple versions."""
+"""Reads what a broker has stored, without a client library: with raw requests in old, simple versions."""
 
 import socket
 from struct import calcsize, pack, unpack_from

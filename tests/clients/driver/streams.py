@@ -17,7 +17,7 @@ STATE = WORK / "streams"
 
 
 class Instance:
-    """A process that runs one application for each guarantee. Started with the same number, it finds the same state."""
+    """A process with one application per guarantee. A restart with the same number reuses its state directory."""
 
     def __init__(self, stage, number, protocol, guarantees):
         self.process = stage.java("Words", stage.address, STATE / str(number), protocol, *guarantees)
@@ -41,7 +41,7 @@ class Instance:
 
 
 def start(stage, client, count, protocol, guarantees):
-    """Creates the topics, and starts so many instances without any state."""
+    """Creates the topics, and starts `count` instances without any state."""
     client.do("create", "lines", PARTITIONS)
     for guarantee in guarantees:
         client.do("create", f"counts-{guarantee}", PARTITIONS)
@@ -80,7 +80,7 @@ def count_across_kills(report, broker, client, victim, guarantees):
     read(client, counts, lambda: all(reaches(counts[guarantee], expected) for guarantee in guarantees))
 
     wrong = {word: seen for word, seen in exactly.items() if seen != list(range(1, expected.get(word, 0) + 1))}
-    what = f"exactly once: {len(expected)} words, each counted up one by one to what it occurs"
+    what = f"exactly once: {len(expected)} words, each counted in steps of 1 up to its total"
     detail = f"{len(exactly)} words, {len(wrong)} wrong, the first ones {list(wrong.items())[:3]}"
     report.check(what, not wrong and len(exactly) == len(expected), detail)
     if (at_least := counts.get(AT_LEAST_ONCE)) is not None:
@@ -89,13 +89,13 @@ def count_across_kills(report, broker, client, victim, guarantees):
 
 
 def write(client, part):
-    """The lines of one part of the run: each fruit with each number."""
+    """Produces one part of the input: each fruit with each number."""
     for fruit in FRUITS:
         client.do("produce", "lines", PARTITIONS, part * LINES, LINES, fruit)
 
 
 def words(parts):
-    """How often each word occurs in so many parts."""
+    """How often each word occurs in `parts` parts of the input."""
     numbers = parts * LINES
     return {**dict.fromkeys(FRUITS, numbers), **dict.fromkeys(map(str, range(numbers)), len(FRUITS))}
 
@@ -105,7 +105,7 @@ def reaches(counts, expected):
 
 
 def read(client, counts, holds):
-    """Reads counts until something holds, or for long enough."""
+    """Reads counts until `holds()` is true or the timeout elapses."""
     deadline = time.monotonic() + SECONDS
     while not holds():
         if time.monotonic() > deadline:

@@ -126,7 +126,7 @@ def barrier(report: Report, broker: Broker, stage: Stage, data: Path) -> None:
 
 def nodes(lines: list[str]) -> set[str]:
     """The nodes of a printed topology, each with its edges. Their order is not defined."""
-    # The application prints its internal topics without its id in front.
+    # The application prints its internal topics without the application id prefix.
     text = "\n".join(lines).replace(f"{GROUP}-", "")
     return set(re.findall(r"^(?:Source|Processor|Sink): .*(?:\n(?:-->|<--) .*)*", text, re.MULTILINE))
 

@@ -18,7 +18,7 @@ from stage import Stage
 
 RUN_SECONDS = 3600
 TOOL_SECONDS = 300
-# Both brokers live long, as they do outside of tests.
+# Kafka runs long here, as in production, so it keeps the JVM's default compilers and collector.
 OPTIONS = ("-Xmx1g",)
 PRODUCER, CONSUMER = "org.apache.kafka.tools.ProducerPerformance", "org.apache.kafka.tools.ConsumerPerformance"
 
@@ -57,7 +57,7 @@ def main():
                     before = broker.process.processor_seconds()
                     rate = measure(stages[name], topic, options)
                     used = broker.process.processor_seconds() - before
-                    # The first round is the one in which programs warm up.
+                    # The first round is a warm-up.
                     if number:
                         measured[name, what].append((rate, used))
                 clients[name].do("delete", topic)
@@ -78,12 +78,12 @@ def produce(stage, topic, options):
 def consume(stage, topic, options):
     words = ["--topic", topic, "--num-records", options.records, "--timeout", 60_000]
     printed = tool(stage, CONSUMER, *words, "--bootstrap-server", stage.address)
-    # The last column does without the time that joining the group takes.
+    # The last column excludes the time to join the group.
     return float(printed.splitlines()[-1].split(",")[-1])
 
 
 def tool(stage, program, *arguments):
-    """What a tool prints up to its end."""
+    """Runs a tool until it exits, and returns its output."""
     process = stage.java(program, *arguments, options=OPTIONS)
     printed, deadline = [], time.monotonic() + TOOL_SECONDS
     with suppress(Died):

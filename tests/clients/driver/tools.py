@@ -10,7 +10,7 @@ from kinds import HERE, JAVA
 TRANSCRIPTS = HERE / "tools"
 TOOL_SECONDS = 60
 
-# The classes behind the scripts of Kafka's distribution.
+# The main classes of the scripts in Kafka's distribution.
 CLASSES = {
     "kafka-configs": "ConfigCommand",
     "kafka-console-consumer": "consumer.ConsoleConsumer",
@@ -33,7 +33,7 @@ class Tools:
         self._process = stage.java("Tools")
 
     def run(self, command, input=()):
-        """What the tool prints, and how it ends unless well."""
+        """Runs a tool. Returns its output, followed by its exit code unless that is 0."""
         self.begin(command, input)
         return self.finish()
 
@@ -81,7 +81,7 @@ def tools(report, broker, stage, records):
 
 
 def execute(words, client, group):
-    """Lets the client or the member do something."""
+    """Executes a `%` step with the client or the group member."""
     match words:
         case ["client", *command]:
             client.do(*command)

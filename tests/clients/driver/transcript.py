@@ -1,4 +1,4 @@
-"""What Kafka's console tools print, written down command by command, and what two runs of them have in common."""
+"""Transcripts of Kafka's console tools: commands with their output, normalized so that runs can be compared."""
 
 import re
 from collections import namedtuple
@@ -6,15 +6,15 @@ from collections import namedtuple
 # A command, and what it reads and prints. The marks of a transcript:
 #   $ TOOL ARGUMENT ...      one of Kafka's tools; the broker's address is added
 #   % client COMMAND ...     what the Java client does meanwhile
-#   % member COMMAND ...     and a member of a group, by the same client
+#   % member COMMAND ...     what a group member of the Java client does
 #   < LINE                   what the tool reads, from standard input or from the file that it is given as FILE
 # The lines up to the next command are what the tool prints. Lines that begin with # are for the reader.
 Step = namedtuple("Step", "mark command input output comment")
 
-# What differs from run to run, and the name that stands for it.
+# Patterns of what differs from run to run, and their placeholders.
 VARYING = [
     (r"\s+", " "),
-    # Behind the timeout of a transaction stands when it began, and how long ago that is.
+    # A transaction's timeout is followed by its start time and its duration.
     (r"(?<= 60000 )1\d{12} \d+\b", "TIME DURATION"),
     (r"\b1\d{12}\b", "TIME"),
     (r"\b[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}\b", "UUID"),
@@ -24,7 +24,7 @@ VARYING = [
 # The configs of a topic come in no order. Some values have commas.
 CONFIGS = re.compile(r"(?<= Configs: )\S+")
 BETWEEN_CONFIGS = re.compile(r",(?=[a-z.]+=)")
-# Where in its code a tool was.
+# A line of a stack trace.
 TRACE = re.compile(r"\s+(at |\.\.\. \d+ more)")
 
 
@@ -45,19 +45,19 @@ def read(path):
 
 
 def write(path, steps):
-    """Writes the steps down with what they print now."""
+    """Writes the steps with their current output."""
     blocks = []
     for mark, command, input, output, comment in steps:
         lines = [*comment, f"{mark} {command}", *(f"< {line}" for line in input), *output]
-        # Commands that print nothing stand together with the next one.
+        # No blank line follows a command without output.
         blocks.append("\n".join(lines) + ("\n" if output else ""))
     path.write_text("\n".join(blocks))
 
 
 def normal(lines, address):
-    """What a tool has printed, without what differs from run to run."""
+    """Normalizes a tool's output: replaces or removes what differs from run to run."""
     result = []
-    # The formatters of the internal topics print one record behind the other.
+    # The formatters of the internal topics print records without a newline between them.
     text = re.sub(r'\}(?=\{"key"|Processed)', "}\n", "\n".join(lines))
     for line in text.splitlines():
         if TRACE.match(line):

@@ -19,7 +19,7 @@ def transform(report: Report, _broker: object, connect: Stage, kinds: Iterable[K
 
 
 def copy_once(report: Report, connect: Stage, kind: Kind, protocol: str) -> None:
-    """Each transaction reads from the group's committed offsets, so those of the first two must not count."""
+    """Each transaction starts at the committed offsets, so the aborted and the fenced one must not move them."""
     name = f"{kind.name}-{protocol}"
     first = Batch(f"input-{name}", PARTITIONS, 0, 300, "record")
     second = first._replace(start=first.count, count=90)

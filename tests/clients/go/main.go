@@ -37,7 +37,7 @@ func newClient(broker string) (*client, error) {
 	return c, c.consume(kgo.ReadUncommitted())
 }
 
-// Starts over with a consumer of that isolation level, to which nothing is assigned.
+// Creates a new consumer with this isolation level and no assignment.
 func (c *client) consume(isolation kgo.IsolationLevel) error {
 	consumer, err := kgo.NewClient(
 		kgo.SeedBrokers(c.broker),
@@ -167,7 +167,7 @@ func (c *client) open(transactionalID string) error {
 	if err != nil || transactionalID == "-" {
 		return err
 	}
-	// The producer asks for its id with the first transaction; asking now fences others now.
+	// franz-go sends InitProducerId with the first transaction. Send it now, to fence older producers now.
 	_, _, err = producer.ProducerID(context.Background())
 	return err
 }
@@ -234,7 +234,7 @@ func (c *client) assign(topics []string) error {
 	return nil
 }
 
-// This client never takes up a new id by itself: the application is to purge the topic and add it again.
+// This client never picks up a new topic id by itself: the application must purge the topic and add it again.
 func (c *client) recreated(topic string, partitions int) error {
 	c.consumer.PurgeTopicsFromClient(topic)
 	c.add(topic, int32(partitions))
@@ -269,8 +269,8 @@ func (c *client) poll(polls, enough int) error {
 	return nil
 }
 
-// Closing cuts off a fetch in flight, and with it the connection that would carry the session's close; so first let the
-// last fetch come back.
+// Closing cancels a fetch in flight and drops the connection on which the session would be closed, so first wait for
+// the last fetch to complete.
 func (c *client) closeConsumer() {
 	for topic := range c.assigned {
 		c.consumer.PauseFetchTopics(topic)

@@ -1,6 +1,6 @@
-// Runs Apache Kafka's console tools one after the other in one process, which saves each the start of a JVM. A line has
-// the class of a tool and its arguments, the next one what it reads from standard input, both parted by tabs. What the
-// tool prints comes back behind `| `, then `exit` with its code.
+// Runs Apache Kafka's console tools one after the other in one process, which saves a JVM start for each. One input
+// line has a tool's class and arguments, and the next has its standard input, both separated by tabs. Each line of the
+// tool's output is printed with the prefix `| `. Then come `exit` and the exit code.
 
 import java.io.BufferedReader;
 import java.io.ByteArrayInputStream;
@@ -17,12 +17,12 @@ import org.apache.kafka.common.utils.internals.Exit;
 import org.slf4j.LoggerFactory;
 
 public final class Tools {
-    /** Takes a tool back to its caller from where it would end the process. */
+    /** Thrown where a tool would exit the process, to return to its caller. */
     private static final class Ended extends Error {
         private static final long serialVersionUID = 1;
     }
 
-    /** What a tool prints up to its end. */
+    /** A tool's output until it exits, and its exit code. */
     private static final class Output extends ByteArrayOutputStream {
         private Integer code;
 
@@ -74,7 +74,7 @@ public final class Tools {
 
     public static void main(String[] none) throws Exception {
         PrintStream out = System.out;
-        // The log goes to where standard error is now.
+        // Binds the logger to the real standard error, before it is redirected.
         System.setProperty("org.slf4j.simpleLogger.cacheOutputStream", "true");
         LoggerFactory.getLogger(Tools.class);
         BufferedReader commands = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));

@@ -11,7 +11,7 @@ def execute(client):
         try:
             _execute(client, words)
             print("done", flush=True)
-        except Exception as error:  # Whatever a client raises is the driver's to judge.
+        except Exception as error:  # The driver decides whether an error fails the test.
             print("failed", repr(error).replace("\n", " "), flush=True)
     client.close_producer()
     client.close()

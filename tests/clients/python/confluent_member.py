@@ -1,4 +1,4 @@
-"""A member of a consumer group, by confluent-kafka."""
+"""A member of a consumer group, using confluent-kafka."""
 
 import sys
 
@@ -25,7 +25,7 @@ class Member:
         self._consumer.subscribe(topics)
 
     def match(self, pattern):
-        """This client takes for a regular expression what begins like one."""
+        """This client treats a topic name that starts with ^ as a regular expression."""
         self._consumer.subscribe(["^" + pattern])
 
     def poll(self, timeout_ms):

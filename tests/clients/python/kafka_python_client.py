@@ -93,9 +93,9 @@ class Client:
         self._consumer.seek_to_beginning(*added)
 
     def recreated(self, topic):
-        """This client fetches by name and cannot see a new id: the application has it start over.
+        """This client fetches by name and cannot see a new topic id, so the application seeks to the beginning.
 
-        Left alone it takes the shorter log for a truncated one and continues at that log's end.
+        Otherwise it treats the shorter log as truncated, and continues at that log's end.
         """
         self._consumer.seek_to_beginning(*(p for p in self._consumer.assignment() if p.topic == topic))
 

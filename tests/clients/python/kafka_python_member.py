@@ -1,4 +1,4 @@
-"""A member of a consumer group, by kafka-python."""
+"""A member of a consumer group, using kafka-python."""
 
 import logging
 import sys

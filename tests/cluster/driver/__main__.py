@@ -1,4 +1,4 @@
-"""Runs example brokers in a cluster with Apache Kafka, and reports what held."""
+"""Runs example brokers in a cluster with Apache Kafka, and reports the results."""
 
 import argparse
 import os
@@ -99,7 +99,7 @@ def main() -> int:
 
 def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="tests/cluster/run", description=__doc__)
-    parser.add_argument("scenarios", nargs="*", metavar="SCENARIO", help="those of README.md (default: all)")
+    parser.add_argument("scenarios", nargs="*", metavar="SCENARIO", help="see README.md (default: all)")
     parser.add_argument("--program", type=Path, metavar="PATH", help="an example broker that is built already")
     parser.add_argument("--faults", type=int, default=len(FAULTS), metavar="N", help="default: one of each kind")
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 32), metavar="N", help="of the faults")

@@ -77,7 +77,7 @@ def differing_replicas(cluster: Cluster, ids: dict[str, str], compacted: tuple[s
 
 
 def check_replicas(report: Report, cluster: Cluster, *topics: str, compacted: tuple[str, ...] = ()) -> None:
-    """Followers may be a fetch behind, so they get some time."""
+    """Checks that all replicas are equal. Followers may lag by a fetch, so the check is retried."""
     ids = {topic: topic_id for topic, topic_id in cluster.topic_ids().items() if topic in topics + compacted}
     what = f"all replicas of {', '.join(topics + compacted)} are equal"
     try:
@@ -109,7 +109,7 @@ def check_records(report: Report, cluster: Cluster, topic: str, count: int) -> N
 
 
 def check_last_values(report: Report, cluster: Cluster, topic: str, count: int) -> None:
-    """Checks a compacted topic to which a producer has written so many records."""
+    """Checks a compacted topic to which a producer has written `count` records."""
     records = cluster.load.read(topic)
     latest = sorted({key: value for _, key, value in records}.values())
     found = [it for it in violations(count, records) if "lost" not in it]

@@ -15,7 +15,7 @@ INTERNAL = ("__consumer_offsets", "__transaction_state")
 
 
 def new_uuid() -> str:
-    """As Kafka prints one. A leading dash would look like an option."""
+    """A random UUID in Kafka's Base64 format. It never starts with a dash, which would look like an option."""
     return "A" + base64.urlsafe_b64encode(uuid.uuid4().bytes).decode().rstrip("=")[1:]
 
 
@@ -127,6 +127,6 @@ class Cluster:
         self.reassign([leader.id, *(broker.id for broker in self.brokers if broker is not leader)], *topics)
 
     def progress(self, *clients: str) -> None:
-        """Waits until each of these clients has got further than it is now."""
+        """Waits until each of these clients has processed more records."""
         for name, before in [(name, self.load.done(name)) for name in clients]:
             wait(f"{name} makes progress", lambda name=name, before=before: self.load.done(name) > before + 20)

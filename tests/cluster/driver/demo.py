@@ -37,7 +37,7 @@ def write_script(path: Path, command: list[str]) -> None:
 
 
 def start_again(broker: Broker) -> None:
-    """As a child of this process, so that it ends with the cluster."""
+    """Restarts the broker as a child of this process, so that it ends with the cluster."""
     if broker.process.running():
         print(f"Broker {broker.id} is still running, as process {broker.process.pid}", flush=True)
     else:

@@ -44,7 +44,7 @@ def terminate(_: Cluster, broker: Broker, rng: random.Random) -> None:
 
 
 def pause(cluster: Cluster, broker: Broker, rng: random.Random) -> None:
-    """It wakes up as a leader that has been replaced."""
+    """Suspends the broker until it is fenced, so that it resumes as a stale leader."""
     other = next(it for it in cluster.brokers if it is not broker)
     broker.process.signal(signal.SIGSTOP)
     wait(f"{broker.id} is fenced", lambda: broker.id not in wire.metadata(other.port).brokers)
@@ -75,7 +75,7 @@ def wipe(_: Cluster, broker: Broker, rng: random.Random) -> None:
 
 
 def cut_link(cluster: Cluster, broker: Broker, rng: random.Random) -> None:
-    """Both still reach the controller and the clients, so only the leader can shrink its ISR."""
+    """Partitions two brokers. Both still reach the controller and clients, so only the leader can shrink the ISR."""
     other = rng.choice([it for it in cluster.brokers if it is not broker])
     cluster.lead(broker, "numbers")
     cluster.site.network.cut = {(broker.id, other.id), (other.id, broker.id)}
@@ -141,7 +141,7 @@ def faults(report: Report, cluster: Cluster, count: int, seed: int) -> None:
 
 
 def shutdowns(report: Report, cluster: Cluster) -> None:
-    """The shutdowns that cannot or must not go the usual way, under load."""
+    """Abnormal shutdowns under load: without a reachable controller, and after a disk failure."""
     _, first, second = cluster.brokers
     cluster.create("interrupted")
     cluster.load("produce", "producer", "interrupted")
@@ -175,7 +175,7 @@ def shutdowns(report: Report, cluster: Cluster) -> None:
 
 
 def memory(report: Report, cluster: Cluster) -> None:
-    """A follower without room pauses, and leaves room for the partitions that its broker leads."""
+    """A follower at its memory limit pauses, and leaves memory for the partitions that its broker leads."""
     kafka, first, _ = cluster.brokers
     small = ExampleBroker(cluster.site, 23, cluster.program)
     small.options.append("--memory-bytes=1M")
@@ -190,9 +190,9 @@ def memory(report: Report, cluster: Cluster) -> None:
 
     produce("large", 3000)
     isr = cluster.metadata().partitions["large", 0].isr
-    report.check("a replica that does not fit is out of the ISR", sorted(isr) == [kafka.id, first.id], isr)
+    report.check("a replica over the memory limit is out of the ISR", sorted(isr) == [kafka.id, first.id], isr)
     report.check("its broker names the limit", "--memory-bytes" in small.logged(), small.process.last_output())
-    # More than a batch of the large topic, which is what a full broker could have left.
+    # More than one batch of the large topic, so the write cannot succeed on leftover memory alone.
     produce("led-by-small", 30)
     end = cluster.tool("get-offsets", "--topic", "led-by-small")
     report.check("a topic that it leads still takes writes", end.strip() == "led-by-small:0:30", end)
@@ -201,7 +201,7 @@ def memory(report: Report, cluster: Cluster) -> None:
     cluster.await_in_sync()
     topic_id = cluster.topic_ids()["large"]
     own, leaders = (batches(broker.log_directory("large", topic_id, 0)) for broker in (small, kafka))
-    report.check("it catches up once there is room", len(own) > 10 and own[-10:] == leaders[-10:], len(own))
+    report.check("it catches up once memory is freed", len(own) > 10 and own[-10:] == leaders[-10:], len(own))
     cluster.tool("topics", "--delete", "--topic", "large|led-by-small")
     small.stop()
     cluster.brokers.remove(small)

@@ -1,4 +1,4 @@
-"""Apache Kafka's programs, and the two of ours that hold its tools and its clients in one JVM each."""
+"""Apache Kafka's programs, and our two programs that run its tools and its clients in one JVM each."""
 
 import time
 from pathlib import Path
@@ -10,11 +10,11 @@ WORK = ROOT / "target" / "cluster"
 CLASSPATH, CLASSES = WORK / "classpath", WORK / "classes"
 CLIENTS = ROOT / "tests" / "clients" / "java"
 
-# No program of a test lives long enough to gain from the second compiler.
+# No program of a test lives long enough to gain from the C2 compiler.
 SHORT_LIVED = ("-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1")
 COMMAND_SECONDS = 240
 
-# The classes behind Kafka's scripts `kafka-NAME.sh`.
+# The main classes of Kafka's scripts `kafka-NAME.sh`.
 TOOLS = {
     "acls": "org.apache.kafka.tools.AclCommand",
     "cluster": "org.apache.kafka.tools.ClusterTool",
@@ -61,7 +61,7 @@ def command(program: str, *arguments: object, options: tuple[str, ...] = SHORT_L
 
 
 class Tools:
-    """Called with the name of a script and its arguments, it returns what that prints."""
+    """Calling an instance with a script's name and arguments runs that tool and returns its output."""
 
     def __init__(self, directory: Path) -> None:
         self._process = Process("Kafka's tools", command("Tools", level="warn"), directory / "tools.log")

@@ -1,4 +1,4 @@
-"""Joining: what the broker refuses, and that it then looks like any other broker."""
+"""Joining a cluster: when the example broker refuses to start, and that it otherwise looks like a Kafka broker."""
 
 import re
 import urllib.request
@@ -41,7 +41,7 @@ def refusals(report: Report, cluster: Cluster) -> None:
     registered = cluster.tool("cluster", "list-endpoints", "--include-fenced-brokers")
     report.check("none of these has registered", added.address.split(":")[1] not in registered.split(), registered)
 
-    # The other example brokers would leave too.
+    # Without --ignore-acls, the other example brokers would exit too.
     for broker in cluster.brokers[1:]:
         broker.stop()
         broker.options.append("--ignore-acls")

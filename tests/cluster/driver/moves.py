@@ -112,7 +112,7 @@ def racks(report: Report, cluster: Cluster) -> None:
         cluster.create(topic, replicas=[[leader.id, *(it.id for it in cluster.brokers if it is not leader)]])
         load("produce", "producer", topic)
         load("consume", topic, topic, f"client.rack={follower.rack}", "group.protocol=consumer")
-        wait("the consumer is sent on", lambda it=topic, to=follower: load("status", it).get("replica") == str(to.id))
+        wait("the replica is chosen", lambda it=topic, to=follower: load("status", it).get("replica") == str(to.id))
         cluster.progress(topic)
         holds = load("status", topic)["replica"] == str(follower.id)
         report.check(f"leader {leader.id} lets a consumer read from follower {follower.id} in its rack", holds)
@@ -146,12 +146,12 @@ def recreation(report: Report, cluster: Cluster) -> None:
     report.check("the lagging broker has a log of the old topic", old.exists())
 
     def follower_fetches() -> list[dict[str, int]]:
-        """Those of Kafka's follower, which names no client software, and of the other example broker."""
+        """The fetch counters of Kafka's follower, which has no client software name, and the other example broker."""
         by_software = {it["name"]: it["fetches"] for it in first.stats()["clients"]}
         return [by_software[""], by_software["kafka-coordination"]]
 
     fetches, before = follower_fetches(), kafka.logged().count("UNKNOWN_TOPIC_ID")
-    # The others ask it for partitions of a topic id that it does not know yet.
+    # Cut `first` off from the controllers, so that followers fetch a topic id that it does not know yet.
     network.cut = {(first.id, controller.id) for controller in cluster.controllers}
     cluster.tool("topics", "--delete", "--topic", "recreated", via=kafka)
     # The producer may be first to create it. Either way each broker leads one partition.

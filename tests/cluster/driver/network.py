@@ -10,9 +10,9 @@ SENDER = re.compile(r"(?:broker|raft-client|AddPartitionsManager-client)-(\d+)")
 
 class Network:
     def __init__(self) -> None:
-        # Pairs of a sender and a receiver, by id. Their bytes wait, as in a network that drops packets.
+        # The partitioned (sender id, receiver id) pairs. Their bytes are held back, as if packets were dropped.
         self.cut: set[tuple[int, int]] = set()
-        # An admin client picks any broker of the cluster. If this is set, the others refuse it.
+        # An admin client picks any broker. If this id is set, all other nodes close admin connections.
         self.administered: int | None = None
         self._loop = asyncio.new_event_loop()
         self._servers: list[asyncio.Server] = []

@@ -41,7 +41,7 @@ class Site:
 
     cluster_id: str
     directory: Path
-    # Of brokers of both kinds.
+    # The configs of both Kafka's brokers and the example brokers.
     configs: Configs
     network: Network | None = None
     controllers: str = ""
@@ -161,7 +161,7 @@ class ExampleBroker(Broker):
     def __init__(self, site: Site, node_id: int, program: Path) -> None:
         super().__init__(site, node_id)
         self._program = program
-        # They override the options before them.
+        # Extra options, which come last on the command line and so override the others.
         self.options = ["--ignore-feature", "share.version"]
 
     def command(self) -> list[str]:

@@ -1,4 +1,4 @@
-"""Measures three example brokers beside three of Kafka's, with acks=all and replication factor 3."""
+"""Measures three example brokers and three of Kafka's, with acks=all and replication factor 3."""
 
 import argparse
 import re
@@ -15,18 +15,18 @@ from nodes import Site, wait
 from process import kill_all
 from programs import build, limit
 
-# Kafka has the JVM of its start script: both compilers, G1 and 1 GiB.
+# The JVM options of Kafka's start script: tiered compilation, G1 and a 1 GiB heap.
 JVM = ("-Xms1g", "-Xmx1g", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20")
 IDS = (11, 12, 13)
 RECORD_BYTES = 100
-# Longer than a session, so that the next registration is not a duplicate.
+# Longer than the broker session timeout, so that the next registration is not a duplicate.
 SESSION_SECONDS = 11
 
 
 @dataclass
 class Results:
     records_per_second: float
-    # Of all three brokers.
+    # The CPU seconds of all three brokers per million records.
     seconds_per_million: float
     p99_ms: float
     idle_percent: float

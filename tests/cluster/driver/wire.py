@@ -22,7 +22,7 @@ class Partition:
 
 @dataclass(frozen=True)
 class Metadata:
-    """A response without its order and its controller id."""
+    """A Metadata response, without the order of its entries and without the controller id."""
 
     cluster_id: str
     # The host, port and rack, by id.

@@ -23,7 +23,7 @@ from programs import Missing, build, limit
 from report import Report
 from upgraded import upgraded, upgraded_alone
 
-# The whole run, installation included, is over by then.
+# The timeout of the whole run, including installation.
 RUN_SECONDS = 900
 
 
@@ -61,11 +61,11 @@ def main():
     kind = alone = KafkaController
     if not options.kafka:
         kind = partial(ExampleController, options.program or build("controller"))
-        # Its snapshots are of records, not of what Kafka's controllers would make of them.
+        # The example's snapshots hold raw records, not a metadata image, so it takes none among Kafka's controllers.
         alone = partial(kind, snapshot_records=SNAPSHOT_RECORDS)
 
     def take(steps, first, others, contact, *more):
-        """Takes the steps with nodes of the first kind, and more of other kinds."""
+        """Runs a scenario with `voter_count` initial voters of `voter_kind`, and one node for each kind in `more`."""
         name = steps.__name__
         if not name.startswith(options.only):
             return
@@ -91,7 +91,7 @@ def main():
 
 def arguments():
     parser = argparse.ArgumentParser(prog="tests/controllers/run", description=__doc__)
-    parser.add_argument("--only", default="", metavar="SCENARIO", help="scenarios whose names start so (all)")
+    parser.add_argument("--only", default="", metavar="SCENARIO", help="scenarios with this name prefix (all)")
     parser.add_argument("--program", type=Path, metavar="PATH", help="an example controller that is built already")
     parser.add_argument("--kafka", action="store_true", help="Kafka's own controllers instead of the example's")
     return parser.parse_args()

@@ -10,7 +10,7 @@ COMMAND_SECONDS = 40
 
 
 class Refused(Exception):
-    """What the client's call ended with: the name of its exception, and the rest."""
+    """An Admin call has failed. `error` is the class name of its exception."""
 
     def __init__(self, command, error, message):
         super().__init__(f"{command}: {error} {message}")
@@ -22,7 +22,7 @@ class Quorum:
     leader: int
     epoch: int
     high_watermark: int
-    # By id: the directory of each, the end of its log, and when it last fetched.
+    # By replica id: the directory id (`voters`, `observers`), the log end offset and the last fetch time.
     voters: dict
     observers: dict
     ends: dict
@@ -57,7 +57,7 @@ class Admin:
         self._do("register", identity.id, identity.endpoint)
 
     def begin_write(self, text, records=1, size=0):
-        """Has records written to the metadata log, each of so many bytes; `finish` waits until they are committed."""
+        """Starts writing `records` metadata records of `size` bytes each. `finish` waits until they are committed."""
         self._process.send_line(f"write {records} {size} {text}")
 
     def finish(self, command="write"):
@@ -74,7 +74,7 @@ class Admin:
             lines.append(line)
 
     def has_response(self, seconds):
-        """Whether the command that was begun ends, one way or the other, within the time."""
+        """Whether the pending command succeeds or fails within `seconds`."""
         try:
             self._early.append(self._process.until(time.monotonic() + seconds))
         except Silent:

@@ -1,11 +1,11 @@
-"""What several scenarios check of a tested node in a quorum of Kafka's controllers."""
+"""Checks that several scenarios share, of the node under test in a quorum of Kafka's controllers."""
 
 import metadata
 from cluster import wait
 
 
 def resign_if_leader(cluster, tested):
-    """Has the tested node resign if it was elected: as a leader it would have nothing to write."""
+    """Restarts the tested node while it is the leader, because as a leader it writes no metadata."""
     while (quorum := cluster.once("there is a leader", lambda quorum: True)).leader == tested.id:
         tested.stop()
         cluster.restart(tested.id)
@@ -22,7 +22,7 @@ def same_snapshot(report, leader, follower):
 
 
 def same_log(report, cluster, tested, state):
-    """The tested node's log and the leader's, up to what the leader has committed and both have written."""
+    """Checks that the tested node's log equals the leader's, up to the high watermark or its own log end offset."""
     for _ in range(3):
         cluster.write()
     quorum = cluster.caught_up(tested.id)
@@ -46,6 +46,6 @@ def learns_endpoint(report, cluster, moved):
 
 
 def knows(report, tested, what, condition):
-    """The tested node's own status, if it reports one."""
+    """Waits until the tested node's own status meets the condition, if the node reports a status."""
     if tested.status():
         report.check(f"the tested node reports that {what}", wait(what, lambda: condition(tested.status())))

@@ -18,15 +18,15 @@ def wait(what, condition, seconds=WAIT_SECONDS):
     deadline = time.monotonic() + seconds
     while not (met := condition()):
         if time.monotonic() > deadline:
-            raise Died(f"in {seconds} s it did not come to this: {what}")
+            raise Died(f"in {seconds} s this did not happen: {what}")
         time.sleep(0.1)
     return met
 
 
-# More than a follower of Kafka's fetches of a snapshot at once (controller.quorum.fetch.snapshot.max.bytes).
+# The most that a Kafka follower gets in one FetchSnapshot (controller.quorum.fetch.snapshot.max.bytes).
 SNAPSHOT_BYTES = 1 << 20
 
-# The errors of Kafka's leader and of the example's, until each voter has reported what it supports.
+# The errors of Kafka's leader and of the example's, until each voter has reported its supported versions.
 UNKNOWN_SUPPORT = "not all of the voters support it|or has not reported it"
 
 FEATURES = "org.apache.kafka.tools.FeatureCommand"
@@ -34,7 +34,7 @@ FEATURES = "org.apache.kafka.tools.FeatureCommand"
 
 class Cluster:
     def __init__(self, directory, nodes):
-        """The nodes are the first voters."""
+        """`nodes` are the initial voters."""
         self.directory = directory
         self.nodes = {node.id: node for node in nodes}
         self.id = nodes[0].cluster
@@ -47,7 +47,7 @@ class Cluster:
         self.admin = Admin(addresses, directory / "admin.log")
 
     def start(self, later=()):
-        """Formats the first voters and starts them, except for those that are to be added later."""
+        """Formats the initial voters, and starts all but those in `later`."""
         nodes = [*self.nodes.values(), *later]
         identities = [node.identity for node in nodes if not node.contact.static]
         with ThreadPoolExecutor(2) as pool:
@@ -59,7 +59,7 @@ class Cluster:
         return wait("a leader is elected", self.quorum)
 
     def join(self, node):
-        """Starts one more node, which is no voter."""
+        """Starts one more node, which is not a voter."""
         node.format()
         self.add(node)
 
@@ -78,7 +78,7 @@ class Cluster:
         self.caught_up(id)
 
     def write(self, **size):
-        """Has something written to the metadata log that was not written before."""
+        """Writes a new value to the metadata log, and waits until it is committed."""
         self.begin_write(**size)
         self.admin.finish()
 
@@ -87,7 +87,7 @@ class Cluster:
         self.admin.begin_write(self._written, **size)
 
     def snapshot(self):
-        """Has the leader take a snapshot that is fetched in more than one part; that leader."""
+        """Makes the leader take a snapshot that needs more than one FetchSnapshot. Returns the leader."""
         self.write(records=50, size=30_000)
         leader = self.nodes[self.quorum().leader]
         wait("the leader takes a snapshot", lambda: metadata.largest(leader.metadata) > SNAPSHOT_BYTES)
@@ -120,7 +120,7 @@ class Cluster:
         return self.once(f"node {id} has the log up to {target}", has)
 
     def other(self, *ids):
-        """A voter that is none of these."""
+        """Returns a node whose id is not in `ids`."""
         return next(node for id, node in sorted(self.nodes.items()) if id not in ids)
 
     def another_admin(self):
@@ -128,7 +128,7 @@ class Cluster:
         return Admin(self._addresses, self.directory / "another-admin.log")
 
     def feature(self, name):
-        """The range of levels of a feature that the nodes support and the level that is in force, by Kafka's tool."""
+        """The minimum supported, maximum supported and finalized level of a feature, from kafka-features."""
         printed = self._features("describe")
         columns = ("SupportedMinVersion", "SupportedMaxVersion", "FinalizedVersionLevel")
         row = rf"^Feature: {re.escape(name)}" + "".join(rf"\s+{column}: (\S+)" for column in columns)

@@ -1,4 +1,4 @@
-"""Kafka's tool that prints log files: what it makes of the control records and of every batch."""
+"""Runs kafka-dump-log, and parses what it reports about the batches and the control records."""
 
 import json
 import re
@@ -13,10 +13,10 @@ TOOL = "org.apache.kafka.tools.DumpLogSegments"
 class Dump:
     batches: int
     invalid: int
-    # In their order: the elected leaders, and the ids of each set of voters.
+    # In log order: the elected leaders, and the ids of each voter set.
     leaders: list
     voter_sets: list
-    # Whether there is a snapshot, as a whole.
+    # Whether the output has a snapshot header and a snapshot footer.
     ends: bool
 
 

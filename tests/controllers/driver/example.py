@@ -13,7 +13,7 @@ from process import Died, Process
 RESPONSE_SECONDS = 20
 LOAD_SECONDS = 60
 
-# Of which a few snapshots are made.
+# Enough records for a few snapshots.
 RECORDS = 3000
 SNAPSHOT_RECORDS = 500
 
@@ -36,7 +36,7 @@ class ExampleController(Node):
         self._first = []
 
     def format(self, initial=()):
-        """The node does so itself when it first starts."""
+        """Only sets flags: the node formats its directory at its first start."""
         self._first = ["--cluster-id", self.cluster]
         if initial:
             self._first += ["--initial-controllers", ",".join(identity.initial for identity in initial)]
@@ -47,7 +47,7 @@ class ExampleController(Node):
         self._first = []
 
     def fill(self, cluster):
-        """Has records written until there are snapshots. The example checks that each is on each node."""
+        """Writes records until there are snapshots. `--load` checks that each record is on each node."""
         addresses = ",".join(node.identity.address for node in cluster.nodes.values())
         load = [str(self._program), "--load", addresses, "--records", str(RECORDS)]
         ended = subprocess.run(load, capture_output=True, text=True, timeout=LOAD_SECONDS)

@@ -25,12 +25,12 @@ class Identity:
 
     @property
     def static(self):
-        """As a voter of controller.quorum.voters."""
+        """The node's entry in controller.quorum.voters."""
         return f"{self.id}@{self.address}"
 
     @property
     def initial(self):
-        """As a voter that the quorum begins with."""
+        """The node's entry in --initial-controllers."""
         return f"{self.id}@{self.address}:{self.directory}"
 
 
@@ -65,7 +65,7 @@ def identities(ids):
 
 
 def new_uuid():
-    """A random id as Kafka writes it; Kafka itself draws none that begins with a dash either."""
+    """A random UUID in Kafka's Base64 format. As in Kafka, it never starts with a dash."""
     while True:
         text = base64.urlsafe_b64encode(uuid.uuid4().bytes).decode().rstrip("=")
         if not text.startswith("-"):

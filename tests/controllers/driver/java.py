@@ -10,7 +10,7 @@ WORK = ROOT / "target" / "controllers"
 CLASSPATH = WORK / "classpath"
 CLASSES = WORK / "classes"
 
-# No program here lives long enough to gain from the second compiler.
+# No program here lives long enough to gain from the C2 compiler.
 OPTIONS = ["-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"]
 LOGGING = ["-Dorg.slf4j.simpleLogger.showDateTime=true", "-Dorg.slf4j.simpleLogger.dateTimeFormat=HH:mm:ss.SSS"]
 

@@ -11,12 +11,12 @@ STARTED = "Kafka Server started"
 
 
 class KafkaController(Node):
-    # What a JVM exits with that SIGTERM has ended, whatever its shutdown did.
+    # The exit code of a JVM after SIGTERM, even if the shutdown was clean.
     exit_code = 143
 
     registers = True
 
-    # A snapshot is taken every few seconds, and what snapshots cover is deleted when the node next looks, each 60 s.
+    # A snapshot is taken every few seconds. The log before it is deleted at the next retention check, every 60 s.
     # Kafka's fetch timeout is longer than the example's, so that the example does not win the election.
     configs = {
         "metadata.log.max.snapshot.interval.ms": 4000,
@@ -30,7 +30,7 @@ class KafkaController(Node):
         self._write_properties(self.configs)
 
     def format(self, initial=()):
-        """Prepares the data; unless the voters are static, without initial ones as a node that joins later."""
+        """Formats the storage. Without `initial` or static voters, it is formatted as a node that joins later."""
         how = []
         if initial:
             how = ["--initial-controllers", ",".join(identity.initial for identity in initial)]
@@ -44,7 +44,7 @@ class KafkaController(Node):
         self._process = Process(f"controller {self.id}", java.command("kafka.Kafka", self.properties), self.log)
 
     def fill(self, cluster):
-        """Has records written until there is a snapshot."""
+        """Writes records until there is a snapshot."""
         cluster.snapshot()
 
     def enable_auto_join(self):
@@ -64,5 +64,5 @@ class KafkaController(Node):
             time.sleep(0.1)
 
     def status(self):
-        """Nothing: only a leader describes the quorum."""
+        """Returns None: in Kafka only the leader describes the quorum."""
         return None

@@ -1,4 +1,4 @@
-"""Two of Kafka's controllers and a tested node that comes to lead them: they follow, and take over when it goes."""
+"""The tested node is elected by two of Kafka's controllers. They follow it, and take over when it stops."""
 
 import metadata
 from checks import knows, learns_endpoint, same_log, same_snapshot
@@ -24,7 +24,7 @@ def leads(report, cluster, tested, new_node):
 
 
 def is_elected(report, cluster, tested):
-    """The log of the remaining controller does not go beyond the tested node's, and it starts no election."""
+    """Gets the tested node elected: kills the leader while the other voter is not ahead and starts no election."""
     before = cluster.quorum()
     first = cluster.nodes[before.leader]
     second = next(cluster.nodes[id] for id in before.voters if id not in (first.id, tested.id))
@@ -44,7 +44,7 @@ def is_elected(report, cluster, tested):
 
 
 def is_followed(report, cluster, tested, first, second):
-    """The controller that was killed may have more in its log, which it truncates."""
+    """Kafka's controllers follow the tested node. The killed one may have a longer log, which it truncates."""
     cluster.restart(first.id)
     cluster.caught_up(second.id)
     status = cluster.tool.status()
@@ -79,7 +79,7 @@ def serves_a_new_node(report, cluster, tested, new_node):
 def changes_voters(report, cluster, tested, second):
     output = cluster.tool.remove(second.identity)
     report.check("the tested node removes a controller of Kafka's", output.startswith("Removed"), output)
-    cluster.once("that is an observer", lambda quorum: second.id in quorum.observers)
+    cluster.once("the removed controller is an observer", lambda quorum: second.id in quorum.observers)
     output = cluster.tool.add(second.properties)
     report.check("and adds it again", output.startswith("Added"), output)
     quorum = cluster.caught_up(second.id)
@@ -119,8 +119,8 @@ def forgets(report, cluster, tested, first, second):
     for node in (first, second):
         node.started()
     after = cluster.once("another leads", lambda quorum: quorum.epoch > before.epoch)
-    report.check("voters that were not committed are none", after.voters == before.voters, after)
+    report.check("the uncommitted voter set has no effect", after.voters == before.voters, after)
     cluster.write()
     cluster.restart(tested.id)
     knows(report, tested, "the voters are the old ones", lambda own: own.voters == sorted(before.voters))
-    same_log(report, cluster, tested, "a leader that had written alone")
+    same_log(report, cluster, tested, "a leader with an unreplicated record")

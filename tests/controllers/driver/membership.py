@@ -1,4 +1,4 @@
-"""Three nodes of one kind: Kafka's tool and Admin client look at the quorum, change it, and are refused."""
+"""Three nodes of one kind: Kafka's tool and Admin client describe and change the quorum. Invalid changes fail."""
 
 import time
 from dataclasses import replace
@@ -65,7 +65,7 @@ def observed(report, cluster, new_node):
 
 
 def refused(report, cluster, new_node):
-    """What Kafka's controllers refuse, and with which error; nothing of it changes the voters."""
+    """Checks that invalid voter changes fail with the same errors as in Kafka, and leave the voters unchanged."""
     before = cluster.quorum()
     voter = cluster.nodes[before.leader].identity
     moved = replace(voter, directory=new_uuid())
@@ -158,13 +158,13 @@ def leader_removed(report, cluster):
     cluster.admin.remove(cluster.nodes[before.leader].identity)
     after = cluster.once("another leader is elected", lambda quorum: quorum.epoch > before.epoch)
     left = {id: directory for id, directory in before.voters.items() if id != before.leader}
-    report.check("a leader that is removed leaves to the others", after.voters == left and after.leader in left, after)
+    report.check("a removed leader hands over to the others", after.voters == left and after.leader in left, after)
     agree(report, cluster, after.leader, after.epoch, after.voters)
     return after
 
 
 def written(report, cluster, leaders, last):
-    """What Kafka's tool reads in the log that the nodes have left, and that they have all left the same."""
+    """Checks that kafka-dump-log reads the stopped nodes' log and snapshots, and that the voters' logs are equal."""
     logs = {id: node.metadata for id, node in cluster.nodes.items()}
     log = logs[last.leader]
     snapshots = metadata.snapshots(log).values()
@@ -175,7 +175,7 @@ def written(report, cluster, leaders, last):
     report.check("and the log", dumped.batches and not dumped.invalid, dumped)
     ids = set(last.voters)
     steps = [[1, 2, 3], [1, 2, 3, 4], [1, 2, 3], sorted(ids)]
-    # Each snapshot has the voters again; those that Kafka's controllers take are still taken.
+    # Each snapshot repeats the voter set, and Kafka's controllers keep taking snapshots, so drop repeats.
     order = [voters for voters, _ in groupby(dumped.voter_sets)]
     report.check("it finds each set of voters", order[-len(steps) :] == steps, order)
     elected = iter(dumped.leaders)
@@ -185,7 +185,7 @@ def written(report, cluster, leaders, last):
 
 
 def agree(report, cluster, leader, epoch, voters):
-    """The status of those running nodes that report one."""
+    """Waits until each running node that reports a status has this leader, epoch and voter set."""
     nodes = [node for node in cluster.nodes.values() if node.running() and node.status()]
     for node in nodes:
         wait(

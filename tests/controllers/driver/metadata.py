@@ -14,7 +14,7 @@ class Batch:
 
 
 def batches(directory):
-    """The whole batches of all segments; what is written at this moment may be torn and is left out."""
+    """The whole batches of all segments; a batch that is still being written is left out."""
     found = []
     for segment in sorted(directory.glob("*.log")):
         data = segment.read_bytes()
@@ -31,7 +31,7 @@ def batches(directory):
 
 
 def end(directory):
-    """Where the log ends."""
+    """The log end offset."""
     return max((batch.end for batch in batches(directory)), default=0)
 
 
@@ -42,17 +42,17 @@ def snapshots(directory):
 
 
 def largest(directory):
-    """The bytes of the largest snapshot."""
+    """The size of the largest snapshot, in bytes."""
     return max((path.stat().st_size for path in snapshots(directory).values()), default=0)
 
 
 def offset(snapshot):
-    """How far a snapshot reaches."""
+    """The end offset of a snapshot, from its file name."""
     return int(snapshot.split("-")[0])
 
 
 def difference(ours, theirs, high_watermark):
-    """Where two logs differ below the high watermark, or that there is nothing to compare; empty if all is equal."""
+    """Describes the first difference below the high watermark, or that the logs do not overlap. Empty if equal."""
     theirs = {batch.base: batch for batch in batches(theirs) if batch.end <= high_watermark}
     ours = {batch.base: batch for batch in batches(ours) if batch.end <= high_watermark}
     start = max(min(theirs, default=0), min(ours, default=0))

@@ -23,7 +23,7 @@ class NodeStatus:
 
 class Node:
     def __init__(self, cluster, identity, directory, contact):
-        """The directory is not there yet."""
+        """`directory` does not exist yet."""
         # The arguments of another node that takes over this directory.
         self.arguments = cluster, identity, directory, contact
         self.cluster = cluster
@@ -33,7 +33,7 @@ class Node:
         self.data = directory
         self.metadata = directory / "__cluster_metadata-0"
         self.log = directory.with_suffix(".log")
-        # What the node is started with, and for a node of any kind what the tool reads that adds it to the voters.
+        # The config file of a Kafka controller. `add-controller` reads it too, so every kind of node has one.
         self.properties = directory.with_suffix(".properties")
         self.properties.unlink(missing_ok=True)
         self._write_properties(
@@ -54,7 +54,7 @@ class Node:
             file.writelines(f"{name}={value}\n" for name, value in properties.items())
 
     def _read_directory_id(self):
-        """A node that is not among the first voters draws the id of its directory itself."""
+        """Reads the directory id, which a node that is not an initial voter generates itself."""
         written = re.search(r"^directory\.id=(.+)$", (self.data / "meta.properties").read_text(), re.MULTILINE)
         self.identity = replace(self.identity, directory=written[1])
 

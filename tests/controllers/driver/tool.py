@@ -1,4 +1,4 @@
-"""Kafka's quorum tool: what it prints, read back."""
+"""Runs kafka-metadata-quorum, and parses its output."""
 
 import json
 import re
@@ -15,7 +15,7 @@ class Status:
     leader: int
     epoch: int
     high_watermark: int
-    # Both by id: the directory of each replica; of voters the endpoints beside it.
+    # By replica id: the directory id (`voters`, `observers`), and each voter's endpoints.
     voters: dict
     endpoints: dict
     observers: dict

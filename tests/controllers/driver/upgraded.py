@@ -34,7 +34,7 @@ def upgraded(report, cluster, tested):
 
 
 def upgraded_alone(report, cluster):
-    """Three nodes of one kind, whose leader does what the tool asks for."""
+    """Three nodes of one kind, whose leader serves the tool's upgrade request."""
     cluster.start()
     status = cluster.tool.status()
     report.check("static voters have no directories", list(status.voters.values()) == [None] * 3, status)
@@ -42,9 +42,9 @@ def upgraded_alone(report, cluster):
     report.check("kafka-features finds kraft.version at 0", found == ("0", "1", "0"), found)
     try:
         cluster.upgrade("kraft.version", 2)
-        report.fail("a level that is not there is refused", "it was taken")
+        report.fail("an unsupported level is refused", "it was accepted")
     except java.ToolFailed as refusal:
-        report.check("a level that is not there is refused", "kraft.version" in str(refusal), refusal)
+        report.check("an unsupported level is refused", "kraft.version" in str(refusal), refusal)
     cluster.upgrade("kraft.version", 1)
     status = cluster.tool.status()
     directories = {id: node.identity.directory for id, node in cluster.nodes.items()}

@@ -108,7 +108,7 @@ public final class Quorum {
         }
     }
 
-    /** What an endpoint of a voter is, or none if that is -. */
+    /** Parses a voter's endpoint. `-` means no endpoint. */
     private static Set<RaftVoterEndpoint> endpoints(String word) {
         if (word.equals("-")) {
             return Set.of();

@@ -107,8 +107,8 @@ fn an_unreachable_node_is_not_formatted() {
         let random = &mut HostRandom::new();
         Disk::open(&dir.0, &identity, &first, VoterSet::empty(), NOW, random).is_ok()
     };
-    assert!(!formatted(Some("cluster"), InitialQuorum::Unspecified), "nobody to ask");
-    assert!(!formatted(None, InitialQuorum::Standalone), "no cluster");
+    assert!(!formatted(Some("cluster"), InitialQuorum::Unspecified), "no bootstrap servers");
+    assert!(!formatted(None, InitialQuorum::Standalone), "no cluster id");
     assert!(!formatted(Some("a\nnode.id=2"), InitialQuorum::Standalone), "two properties");
     assert!(!dir.0.join("meta.properties").exists());
     assert!(formatted(Some("cluster"), InitialQuorum::Standalone));

@@ -1,4 +1,4 @@
-// A member of a consumer group, by franz-go. The commands are described in ../../README.md.
+// A member of a consumer group, using franz-go. The commands are described in ../../README.md.
 package main
 
 import (
@@ -70,7 +70,7 @@ func newMember(group, broker string) (*member, error) {
 		kgo.OnPartitionsAssigned(func(_ context.Context, _ *kgo.Client, topics map[string][]int32) {
 			assigned.add(topics)
 		}),
-		// With a callback of one's own the commit before a revocation is one's own too.
+		// A custom revoke callback replaces the default one, so it must commit the offsets itself.
 		kgo.OnPartitionsRevoked(func(ctx context.Context, client *kgo.Client, topics map[string][]int32) {
 			if err := client.CommitUncommittedOffsets(ctx); err != nil {
 				fmt.Fprintf(os.Stderr, "commit: %v\n", err)
