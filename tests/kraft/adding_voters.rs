@@ -2,7 +2,7 @@
 //! `VotersRecord`.
 
 use crate::quorum::{
-    Quorum, REQUEST_TIMEOUT_MS, SUPPORTED, add_voter, endpoints, key, listener, on_disk,
+    Quorum, REQUEST_TIMEOUT_MS, SUPPORTED, add_voter, endpoints, key, listener, key_on_disk,
 };
 use kafka_coordination::kraft::message::{Acknowledge, AddVoter};
 use kafka_coordination::kraft::voter_changes::{
@@ -19,24 +19,24 @@ fn with_observer() -> Quorum {
 }
 
 #[test]
-fn a_new_voter_is_probed_counts_from_its_append_on_and_is_acknowledged_when_committed() {
+fn a_new_voter_is_probed_then_appended_and_acknowledged_on_commit() {
     let mut quorum = with_observer();
-    let request = quorum.add_key(key(3));
+    let request = quorum.add_replica(key(3));
     assert_eq!(quorum.probes.len(), 1);
     assert_eq!(quorum.probes[0].voter_id, 3);
     assert_eq!(quorum.probes[0].endpoint, *endpoints(3).get(&listener()).unwrap());
     assert_eq!(quorum.voter_ids(), [1, 2]);
 
-    assert_eq!(quorum.probed(SUPPORTED), Connection::Free);
+    assert_eq!(quorum.complete_probe(SUPPORTED), Connection::Free);
     assert_eq!(quorum.voter_ids(), [1, 2, 3]);
     assert_eq!(quorum.leader.voter_states().len(), 3);
     assert_eq!(quorum.leader.observer_states().len(), 0);
     assert!(quorum.is_pending());
-    assert_eq!(quorum.code(request), None);
+    assert_eq!(quorum.error_code(request), None);
 
     quorum.catch_up(key(2));
     assert_eq!(quorum.leader.high_watermark(), Some(quorum.end));
-    assert_eq!(quorum.code(request), Some(ErrorCode::None));
+    assert_eq!(quorum.error_code(request), Some(ErrorCode::None));
     assert!(!quorum.is_pending());
 }
 
@@ -44,34 +44,34 @@ fn a_new_voter_is_probed_counts_from_its_append_on_and_is_acknowledged_when_comm
 fn an_addition_is_committed_by_a_majority_of_the_new_voter_set() {
     let mut quorum = Quorum::caught_up([1]);
     quorum.catch_up(key(2));
-    let request = quorum.add_key(key(2));
-    let _ = quorum.probed(SUPPORTED);
+    let request = quorum.add_replica(key(2));
+    let _ = quorum.complete_probe(SUPPORTED);
     // The leader alone was a majority of the old voter set, but is not a majority of the new set.
-    assert_eq!(quorum.code(request), None);
+    assert_eq!(quorum.error_code(request), None);
     quorum.catch_up(key(2));
-    assert_eq!(quorum.code(request), Some(ErrorCode::None));
+    assert_eq!(quorum.error_code(request), Some(ErrorCode::None));
 }
 
 #[test]
 fn an_addition_that_is_not_committed_in_time_stays_in_the_log() {
     let mut quorum = with_observer();
-    let request = quorum.add_key(key(3));
-    let _ = quorum.probed(SUPPORTED);
+    let request = quorum.add_replica(key(3));
+    let _ = quorum.complete_probe(SUPPORTED);
     assert_eq!(quorum.changes.next_deadline(), Some(Monotonic::from_millis(1_005_000)));
     quorum.advance(i64::from(REQUEST_TIMEOUT_MS) - 1);
-    assert_eq!(quorum.code(request), None);
+    assert_eq!(quorum.error_code(request), None);
     quorum.advance(1);
-    assert_eq!(quorum.code(request), Some(ErrorCode::RequestTimedOut));
+    assert_eq!(quorum.error_code(request), Some(ErrorCode::RequestTimedOut));
     assert_eq!(quorum.changes.next_deadline(), None);
     assert_eq!(quorum.voter_ids(), [1, 2, 3]);
     assert!(!quorum.is_pending());
 
     // No other change is accepted until the `VotersRecord` is committed.
-    let next = quorum.remove_key(key(2));
-    assert_eq!(quorum.code(next), Some(ErrorCode::RequestTimedOut));
+    let next = quorum.remove_replica(key(2));
+    assert_eq!(quorum.error_code(next), Some(ErrorCode::RequestTimedOut));
     quorum.catch_up(key(2));
-    let next = quorum.remove_key(key(2));
-    assert_eq!((quorum.code(next), quorum.voter_ids()), (None, vec![1, 3]));
+    let next = quorum.remove_replica(key(2));
+    assert_eq!((quorum.error_code(next), quorum.voter_ids()), (None, vec![1, 3]));
 }
 
 #[test]
@@ -97,9 +97,9 @@ fn a_voter_that_cannot_be_probed_is_not_added() {
     ];
     for (outcome, code, connection) in cases {
         let mut quorum = with_observer();
-        let request = quorum.add_key(key(3));
-        assert_eq!(quorum.probed(outcome), connection, "{outcome:?}");
-        assert_eq!(quorum.code(request), Some(code), "{outcome:?}");
+        let request = quorum.add_replica(key(3));
+        assert_eq!(quorum.complete_probe(outcome), connection, "{outcome:?}");
+        assert_eq!(quorum.error_code(request), Some(code), "{outcome:?}");
         assert_eq!(quorum.voter_ids(), [1, 2]);
         assert!(!quorum.is_pending());
     }
@@ -108,18 +108,18 @@ fn a_voter_that_cannot_be_probed_is_not_added() {
 #[test]
 fn a_probe_without_a_response_times_out() {
     let mut quorum = with_observer();
-    let request = quorum.add_key(key(3));
+    let request = quorum.add_replica(key(3));
     quorum.advance(i64::from(REQUEST_TIMEOUT_MS));
-    assert_eq!(quorum.code(request), Some(ErrorCode::RequestTimedOut));
+    assert_eq!(quorum.error_code(request), Some(ErrorCode::RequestTimedOut));
     // A late probe response from the earlier addition changes nothing.
     let late = quorum.probes.pop().unwrap();
-    let next = quorum.add_key(key(3));
-    assert_eq!(quorum.probed_late(late.id, SUPPORTED), Connection::Free);
-    assert_eq!(quorum.code(next), None);
+    let next = quorum.add_replica(key(3));
+    assert_eq!(quorum.complete_probe_with_id(late.id, SUPPORTED), Connection::Free);
+    assert_eq!(quorum.error_code(next), None);
     assert_eq!(quorum.voter_ids(), [1, 2]);
-    let _ = quorum.probed(SUPPORTED);
+    let _ = quorum.complete_probe(SUPPORTED);
     assert_eq!(quorum.voter_ids(), [1, 2, 3]);
-    assert_eq!(quorum.probed_late(late.id, SUPPORTED), Connection::Free);
+    assert_eq!(quorum.complete_probe_with_id(late.id, SUPPORTED), Connection::Free);
     assert_eq!(quorum.voter_ids(), [1, 2, 3]);
 }
 
@@ -127,32 +127,32 @@ fn a_probe_without_a_response_times_out() {
 #[test]
 fn a_replica_must_have_fetched_within_an_hour_to_be_added() {
     let hour = 3_600_000;
-    let tries = |ago: i64| {
+    let add_after = |ago: i64| {
         let mut quorum = with_observer();
         // The observer is caught up now, and lags a second later.
         quorum.now = quorum.now.saturating_add(1_000);
         quorum.append_data();
         quorum.fetch(key(3), quorum.end - 1);
         quorum.now = quorum.now.saturating_add(ago);
-        let request = quorum.add_key(key(3));
-        let _ = quorum.probed(SUPPORTED);
-        quorum.code(request)
+        let request = quorum.add_replica(key(3));
+        let _ = quorum.complete_probe(SUPPORTED);
+        quorum.error_code(request)
     };
-    assert_eq!(tries(hour - 1), None);
-    assert_eq!(tries(hour), Some(ErrorCode::RequestTimedOut));
+    assert_eq!(add_after(hour - 1), None);
+    assert_eq!(add_after(hour), Some(ErrorCode::RequestTimedOut));
 }
 
 #[test]
 fn a_replica_with_another_directory_id_does_not_count_as_caught_up() {
     let mut quorum = with_observer();
-    let request = quorum.add_key(on_disk(3, 2));
-    let _ = quorum.probed(SUPPORTED);
-    assert_eq!(quorum.code(request), Some(ErrorCode::RequestTimedOut));
+    let request = quorum.add_replica(key_on_disk(3, 2));
+    let _ = quorum.complete_probe(SUPPORTED);
+    assert_eq!(quorum.error_code(request), Some(ErrorCode::RequestTimedOut));
 }
 
 #[test]
 fn the_maximum_lag_of_a_new_voter_is_configurable() {
-    let added = |lag_max: Option<u64>| {
+    let add_with_lag_max = |lag_max: Option<u64>| {
         let mut quorum = with_observer();
         let config = ChangeConfig::new("cluster", listener());
         if let Some(records) = lag_max {
@@ -161,41 +161,41 @@ fn the_maximum_lag_of_a_new_voter_is_configurable() {
         for _ in 0..10 {
             quorum.append_data();
         }
-        let request = quorum.add_key(key(3));
-        let _ = quorum.probed(SUPPORTED);
-        quorum.code(request)
+        let request = quorum.add_replica(key(3));
+        let _ = quorum.complete_probe(SUPPORTED);
+        quorum.error_code(request)
     };
-    assert_eq!(added(None), None);
-    assert_eq!(added(Some(10)), None);
-    assert_eq!(added(Some(9)), Some(ErrorCode::RequestTimedOut));
+    assert_eq!(add_with_lag_max(None), None);
+    assert_eq!(add_with_lag_max(Some(10)), None);
+    assert_eq!(add_with_lag_max(Some(9)), Some(ErrorCode::RequestTimedOut));
 }
 
 #[test]
 fn a_removed_voter_can_be_added_again_but_a_removed_leader_cannot_add_itself() {
     let mut quorum = Quorum::caught_up([1, 2, 3]);
-    quorum.remove_key(key(3));
+    quorum.remove_replica(key(3));
     quorum.catch_up(key(2));
     quorum.catch_up(key(3));
-    let request = quorum.add_key(key(3));
-    let _ = quorum.probed(SUPPORTED);
+    let request = quorum.add_replica(key(3));
+    let _ = quorum.complete_probe(SUPPORTED);
     quorum.catch_up(key(2));
-    assert_eq!(quorum.code(request), Some(ErrorCode::None));
+    assert_eq!(quorum.error_code(request), Some(ErrorCode::None));
 
-    quorum.remove_key(key(1));
+    quorum.remove_replica(key(1));
     quorum.catch_up(key(2));
     quorum.catch_up(key(3));
     assert!(quorum.leader.is_resignation_requested());
-    let request = quorum.add_key(key(1));
-    let _ = quorum.probed(SUPPORTED);
-    assert_eq!(quorum.code(request), Some(ErrorCode::RequestTimedOut));
+    let request = quorum.add_replica(key(1));
+    let _ = quorum.complete_probe(SUPPORTED);
+    assert_eq!(quorum.error_code(request), Some(ErrorCode::RequestTimedOut));
 }
 
 #[test]
 fn resigning_fails_a_pending_addition_and_keeps_the_voter_set() {
     let mut quorum = with_observer();
-    let request = quorum.add_key(key(3));
+    let request = quorum.add_replica(key(3));
     quorum.resign();
-    assert_eq!(quorum.code(request), Some(ErrorCode::NotLeaderOrFollower));
+    assert_eq!(quorum.error_code(request), Some(ErrorCode::NotLeaderOrFollower));
     assert_eq!(quorum.voter_ids(), [1, 2]);
     assert_eq!(quorum.log.kraft_version(), KRaftVersion::V1);
     // Resigning twice sends no response twice.
@@ -203,32 +203,32 @@ fn resigning_fails_a_pending_addition_and_keeps_the_voter_set() {
 
     let mut quorum = with_observer();
     let request = quorum.add(&AddVoter { acknowledge: Acknowledge::Appended, ..add_voter(key(3)) });
-    let _ = quorum.probed(SUPPORTED);
+    let _ = quorum.complete_probe(SUPPORTED);
     quorum.resign();
-    assert_eq!(quorum.code(request), Some(ErrorCode::None));
+    assert_eq!(quorum.error_code(request), Some(ErrorCode::None));
 }
 
 #[test]
 fn stats_count_accepted_changes_by_their_outcome() {
-    let counted = |quorum: &Quorum| {
+    let counts = |quorum: &Quorum| {
         let stats = quorum.changes.stats();
         (stats.is_pending, stats.failed_probes, stats.timed_out, stats.succeeded)
     };
     let mut quorum = with_observer();
-    quorum.add_key(key(3));
+    quorum.add_replica(key(3));
     // The removal is rejected at once, so it is not counted.
-    quorum.remove_key(key(2));
-    assert_eq!(counted(&quorum), (true, 0, 0, 0));
-    let _ = quorum.probed(ProbeOutcome::NotSent);
-    assert_eq!(counted(&quorum), (false, 1, 0, 0));
+    quorum.remove_replica(key(2));
+    assert_eq!(counts(&quorum), (true, 0, 0, 0));
+    let _ = quorum.complete_probe(ProbeOutcome::NotSent);
+    assert_eq!(counts(&quorum), (false, 1, 0, 0));
 
-    quorum.add_key(key(3));
+    quorum.add_replica(key(3));
     quorum.advance(REQUEST_TIMEOUT_MS.into());
-    assert_eq!(counted(&quorum), (false, 1, 1, 0));
+    assert_eq!(counts(&quorum), (false, 1, 1, 0));
 
     quorum.catch_up(key(3));
-    quorum.add_key(key(3));
-    let _ = quorum.probed(SUPPORTED);
+    quorum.add_replica(key(3));
+    let _ = quorum.complete_probe(SUPPORTED);
     quorum.catch_up(key(2));
-    assert_eq!(counted(&quorum), (false, 1, 1, 1));
+    assert_eq!(counts(&quorum), (false, 1, 1, 1));
 }

@@ -32,7 +32,7 @@ fn leader() -> Host {
 fn catch_up_all(host: &mut Host) {
     let end = host.replica.log().end();
     for id in [2, 3, 4] {
-        host.serve(&fetch_request(id, (end.offset, end.epoch), end.epoch));
+        host.serve_fetch(&fetch_request(id, (end.offset, end.epoch), end.epoch));
     }
 }
 
@@ -107,22 +107,22 @@ fn static_leader() -> Host {
 fn a_broker_does_not_become_a_voter() {
     const CONTROLLER: [i16; 6] = [1, 18, 52, 53, 54, 59];
     const BROKER: [i16; 6] = [0, 1, 3, 18, 55, 80];
-    let summary =
+    let api_versions =
         |api_keys: [i16; 6]| Response::api_versions(ErrorCode::None, KRAFT_VERSIONS, api_keys);
     // If the host reports no API keys, the node is not checked for being a broker.
     let without_apis =
         Response::ApiVersions { error: ErrorCode::None, supported_versions: KRAFT_VERSIONS };
     for (response, is_added) in
-        [(summary(BROKER), false), (summary(CONTROLLER), true), (without_apis, true)]
+        [(api_versions(BROKER), false), (api_versions(CONTROLLER), true), (without_apis, true)]
     {
         let mut host = leader();
         let request = add(&mut host, 4);
-        let (correlation, to) = probe_sent(&host).expect("it is probed");
+        let (correlation, to) = probe_sent(&host).expect("a probe is sent");
         assert_eq!(to, 4);
         host.respond(correlation, response.clone());
-        let refused = change_response(&host, request).map(|result| result.clone().unwrap_err());
-        assert_eq!(refused.is_none(), is_added, "{response:?}");
-        assert!(refused.is_none_or(|error| error.code() == ErrorCode::InvalidRequest));
+        let rejection = change_response(&host, request).map(|result| result.clone().unwrap_err());
+        assert_eq!(rejection.is_none(), is_added, "{response:?}");
+        assert!(rejection.is_none_or(|error| error.code() == ErrorCode::InvalidRequest));
         host.tick();
         let voters = if is_added { vec![1, 2, 3, 4] } else { vec![1, 2, 3] };
         assert_eq!(voter_ids(&host), voters);
@@ -134,7 +134,7 @@ fn a_voter_is_not_updated_to_the_endpoint_of_a_broker() {
     let mut host = leader();
     let before = host.replica.control_log().voters().clone();
     let request = update(&mut host, 2, endpoints(7));
-    let (correlation, _) = probe_sent(&host).expect("it is probed");
+    let (correlation, _) = probe_sent(&host).expect("a probe is sent");
     host.respond(correlation, Response::Broker);
     assert_eq!(change_response(&host, request), Some(&Err(ChangeError::IsBroker { id: 2 })));
     host.tick();
@@ -149,16 +149,16 @@ fn a_voter_is_not_updated_to_the_endpoint_of_a_broker() {
 #[test]
 fn updates_of_an_unreachable_voter_do_not_starve_an_addition() {
     const STEP_MS: i64 = 50;
-    for first_try in (0..2_000).step_by(250) {
+    for first_attempt in (0..2_000).step_by(250) {
         let mut host = leader();
-        let mut tries = 0;
+        let mut attempts = 0;
         for at in (0..60_000).step_by(50) {
             if at % 2_000 == 0 {
                 update(&mut host, 2, unreachable());
             }
-            let is_tried = at >= first_try && (at - first_try) % 1_000 == 0;
-            if is_tried && !voter_ids(&host).contains(&4) {
-                tries += 1;
+            let is_attempt_due = at >= first_attempt && (at - first_attempt) % 1_000 == 0;
+            if is_attempt_due && !voter_ids(&host).contains(&4) {
+                attempts += 1;
                 add(&mut host, 4);
                 if let Some((correlation, 4)) = probe_sent(&host) {
                     let error = ErrorCode::None;
@@ -170,7 +170,7 @@ fn updates_of_an_unreachable_voter_do_not_starve_an_addition() {
             host.advance(STEP_MS);
             catch_up_all(&mut host);
         }
-        assert!((1..=2).contains(&tries), "{tries} tries, the first one after {first_try} ms");
+        assert!((1..=2).contains(&attempts), "{attempts} attempts, the first one after {first_attempt} ms");
         assert_eq!(voter_ids(&host), [1, 2, 3, 4]);
     }
 }
@@ -180,7 +180,7 @@ fn a_leader_describes_its_quorum() {
     let host = Host::single_voter_leader();
     let now = host.now;
     let described = host.replica.describe_quorum(DescribeVersion::V2, now, WALL);
-    let described = described.expect("it leads");
+    let described = described.expect("is the leader");
     assert_eq!((described.leader_id, described.leader_epoch), (1, 6));
     assert_eq!(described.high_watermark, 13);
     let voters: Vec<_> =
@@ -209,7 +209,7 @@ fn a_leader_upgrades_kraft_version_and_writes_the_voters() {
     let mut upgrade = |mode| host.replica.upgrade_kraft_version(epoch, KRaftVersion::V1, mode, now);
     assert_eq!(upgrade(UpgradeMode::ValidateOnly), Ok(true));
     assert_eq!(upgrade(UpgradeMode::Apply), Ok(true));
-    assert_eq!(upgrade(UpgradeMode::Apply), Ok(false), "it is under way");
+    assert_eq!(upgrade(UpgradeMode::Apply), Ok(false), "the upgrade is in progress");
     // The new `kraft.version` is reported at once. The control log has it only after the append.
     assert_eq!(host.replica.kraft_version(), KRaftVersion::V1);
     assert_eq!(host.replica.control_log().kraft_version(), KRaftVersion::V0);
@@ -230,11 +230,11 @@ fn a_leader_upgrades_kraft_version_and_writes_the_voters() {
 fn a_late_probe_response_is_not_applied_to_the_next_voter() {
     let mut host = Host::single_voter_leader();
     add(&mut host, 4);
-    let (first, _) = probe_sent(&host).expect("it is probed");
+    let (first, _) = probe_sent(&host).expect("a probe is sent");
     host.advance(2_000);
     assert!(matches!(&host.replies()[..], [Reply::VoterChange { result: Err(_), .. }]));
     add(&mut host, 5);
-    let (second, _) = probe_sent(&host).expect("it is probed");
+    let (second, _) = probe_sent(&host).expect("a probe is sent");
 
     let supported_versions = Some(SupportedVersions::ALL);
     let response = Response::ApiVersions { error: ErrorCode::None, supported_versions };

@@ -14,20 +14,20 @@ fn records(count: usize, bytes: usize) -> Vec<Bytes> {
 }
 
 /// Drains `host.effects`. Returns the base offset, last offset and control flag of each append.
-fn written(host: &mut Host) -> Vec<(i64, i64, bool)> {
+fn appended_batches(host: &mut Host) -> Vec<(i64, i64, bool)> {
     let effects = std::mem::take(&mut host.effects);
-    let written = effects.into_iter().filter_map(|effect| match effect {
+    let appended_batches = effects.into_iter().filter_map(|effect| match effect {
         ReplicaEffect::Append(batch) => {
             let is_control = matches!(batch.content, BatchContent::Control(_));
             Some((batch.base_offset, batch.last_offset, is_control))
         }
         _ => None,
     });
-    written.collect()
+    appended_batches.collect()
 }
 
 /// The only voter, which leads epoch 6 and whose log ends at 13, with a linger time of 50 ms.
-fn lingering() -> Host {
+fn leader_with_linger() -> Host {
     let mut config = config();
     config.append_linger_ms = 50;
     config.max_batch_bytes = 100;
@@ -46,23 +46,23 @@ fn prepare(host: &mut Host, count: usize) -> Result<i64, ReplicaAppendError> {
 /// testChannelWokenUpIfLingerTimeoutReachedDuringAppend.
 #[test]
 fn the_linger_time_starts_with_the_first_record() {
-    let mut host = lingering();
+    let mut host = leader_with_linger();
     assert_eq!(host.replica.next_deadline(), None, "there is nothing to write");
     host.advance(1_000);
-    prepare(&mut host, 1).expect("it leads");
-    host.replica.schedule_append(host.now).expect("it leads");
-    assert_eq!(host.replica.next_deadline(), Some(host.now), "the host is woken");
+    prepare(&mut host, 1).expect("is the leader");
+    host.replica.schedule_append(host.now).expect("is the leader");
+    assert_eq!(host.replica.next_deadline(), Some(host.now), "the deadline is now");
     host.tick();
     assert_eq!(host.replica.next_deadline(), Some(host.now.saturating_add(50)));
     host.advance(20);
-    prepare(&mut host, 1).expect("it leads");
-    host.replica.schedule_append(host.now).expect("it leads");
+    prepare(&mut host, 1).expect("is the leader");
+    host.replica.schedule_append(host.now).expect("is the leader");
     host.tick();
     assert_eq!(host.replica.next_deadline(), Some(host.now.saturating_add(30)));
     host.advance(29);
-    assert_eq!(written(&mut host), []);
+    assert_eq!(appended_batches(&mut host), []);
     host.advance(1);
-    assert_eq!(written(&mut host), [(13, 14, false)]);
+    assert_eq!(appended_batches(&mut host), [(13, 14, false)]);
     assert_eq!(host.replica.next_deadline(), None);
 }
 
@@ -96,17 +96,17 @@ fn a_batch_is_written_once_it_is_scheduled_and_is_full_or_has_lingered() {
         // Nor are the batches after it.
         (vec![Prepare, Prepare, Prepare, Prepare, Wait(1_000)], vec![]),
     ] {
-        let mut host = lingering();
+        let mut host = leader_with_linger();
         for step in steps {
             match step {
-                Prepare => _ = prepare(&mut host, 1).expect("there is room"),
-                Schedule => host.replica.schedule_append(host.now).expect("it leads"),
+                Prepare => _ = prepare(&mut host, 1).expect("below max_batches"),
+                Schedule => host.replica.schedule_append(host.now).expect("is the leader"),
                 Wait(ms) => host.advance(ms),
             }
         }
-        assert_eq!(written(&mut host), expected);
+        assert_eq!(appended_batches(&mut host), expected);
         let due = host.replica.next_deadline();
-        assert!(due.is_none_or(|due| due > host.now), "it does not spin");
+        assert!(due.is_none_or(|due| due > host.now), "the replica must not spin");
     }
 }
 
@@ -115,7 +115,7 @@ fn max_batch_bytes_is_enforced_exactly() {
     // 61 bytes of batch header, 32 of value, and 7 of record overhead: length, attributes,
     // timestamp delta, offset delta, key length, value length and header count.
     for (bytes, fits) in [(32, true), (33, false)] {
-        let mut host = lingering();
+        let mut host = leader_with_linger();
         let prepared = host.replica.prepare_append(6, records(1, bytes), host.now);
         assert_eq!(prepared.is_ok(), fits, "{prepared:?}");
         if !fits {
@@ -130,16 +130,16 @@ fn a_leader_of_two_commits_replicated_records_and_delivers_them_once() {
     let unknown = ElectionState::with_unknown_leader(5, []);
     let mut host = Host::start(config(), storage(&[1, 2], &[(9, 4)], unknown));
     host.elect(&[2]);
-    host.serve(&fetch_request(2, (13, 6), 6));
+    host.serve_fetch(&fetch_request(2, (13, 6), 6));
     host.tick();
-    prepare(&mut host, 2).expect("it leads");
-    host.replica.schedule_append(host.now).expect("it leads");
+    prepare(&mut host, 2).expect("is the leader");
+    host.replica.schedule_append(host.now).expect("is the leader");
     host.effects.clear();
     host.tick();
     assert_eq!(host.delivered(), []);
-    host.serve(&fetch_request(2, (15, 6), 6));
+    host.serve_fetch(&fetch_request(2, (15, 6), 6));
     assert_eq!(host.delivered(), [(13, 15)]);
-    host.serve(&fetch_request(2, (15, 6), 6));
+    host.serve_fetch(&fetch_request(2, (15, 6), 6));
     host.tick();
     assert_eq!(host.delivered(), []);
 }
@@ -148,21 +148,21 @@ fn a_leader_of_two_commits_replicated_records_and_delivers_them_once() {
 /// testAccumulatorClearedAfterBecomingVoted.
 #[test]
 fn pending_appends_are_dropped_when_the_leadership_ends() {
-    let leave: [(_, Transition); 4] = [
+    let transitions: [(_, Transition); 4] = [
         (Follower, |host| _ = host.begin_quorum_epoch(2, 7)),
-        (Unattached, |host| assert!(!host.grants(2, 7, (9, 4), false))),
-        (Unattached, |host| assert!(host.grants(2, 7, (13, 6), false))),
-        (Resigned, |host| host.replica.resign(6, host.now).expect("it leads")),
+        (Unattached, |host| assert!(!host.grants_vote(2, 7, (9, 4), false))),
+        (Unattached, |host| assert!(host.grants_vote(2, 7, (13, 6), false))),
+        (Resigned, |host| host.replica.resign(6, host.now).expect("is the leader")),
     ];
-    for (state, leave) in leave {
+    for (state, transition) in transitions {
         let mut host = Host::leader();
-        prepare(&mut host, 1).expect("it leads");
-        host.replica.schedule_append(host.now).expect("it leads");
-        leave(&mut host);
+        prepare(&mut host, 1).expect("is the leader");
+        host.replica.schedule_append(host.now).expect("is the leader");
+        transition(&mut host);
         host.effects.clear();
         host.tick();
         assert_eq!(host.role_and_epoch().0, state);
-        assert_eq!((written(&mut host), host.replica.log().end_offset()), (vec![], 13));
+        assert_eq!((appended_batches(&mut host), host.replica.log().end_offset()), (vec![], 13));
         assert!(prepare(&mut host, 1).is_err());
         assert!(host.replica.schedule_append(host.now).is_err());
         // After a re-election it appends at its log end offset.
@@ -182,23 +182,23 @@ fn control_records_wait_for_earlier_prepared_records() {
     let mut host = Host::start(config(), disk);
     host.tick();
     host.effects.clear();
-    prepare(&mut host, 1).expect("it leads");
+    prepare(&mut host, 1).expect("is the leader");
     let upgraded =
         host.replica.upgrade_kraft_version(6, KRaftVersion::V1, UpgradeMode::Apply, host.now);
     assert_eq!(upgraded, Ok(true));
     host.advance(1_000);
-    assert_eq!(written(&mut host), []);
-    host.replica.schedule_append(host.now).expect("it leads");
+    assert_eq!(appended_batches(&mut host), []);
+    host.replica.schedule_append(host.now).expect("is the leader");
     host.tick();
-    assert_eq!(written(&mut host), [(11, 11, false), (12, 13, true)]);
+    assert_eq!(appended_batches(&mut host), [(11, 11, false), (12, 13, true)]);
 }
 
 /// Kafka reports these records as committed, although a crash can lose them.
 #[test]
 fn unflushed_records_of_the_only_voter_are_not_committed() {
-    let mut host = lingering();
-    prepare(&mut host, 1).expect("it leads");
-    host.replica.schedule_append(host.now).expect("it leads");
+    let mut host = leader_with_linger();
+    prepare(&mut host, 1).expect("is the leader");
+    host.replica.schedule_append(host.now).expect("is the leader");
     host.now = host.now.saturating_add(50);
     host.replica.handle_timeout(&mut ZeroRandom, host.now);
     let mut effects = Vec::new();
@@ -221,8 +221,8 @@ fn rejected_appends_change_nothing() {
     let replica = &mut host.replica;
     let stale = ReplicaAppendError::NotLeader { epoch: 5 };
     assert_eq!(replica.prepare_append(5, records(1, 1), now), Err(stale));
-    let early = ReplicaAppendError::FutureEpoch { epoch: 7 };
-    assert_eq!(replica.prepare_append(7, records(1, 1), now), Err(early));
+    let future = ReplicaAppendError::FutureEpoch { epoch: 7 };
+    assert_eq!(replica.prepare_append(7, records(1, 1), now), Err(future));
     assert_eq!(replica.prepare_append(6, Vec::new(), now), Err(ReplicaAppendError::Empty));
     let large = replica.prepare_append(6, records(1, limit), now);
     assert!(matches!(large, Err(ReplicaAppendError::TooLarge { .. })), "{large:?}");
@@ -234,22 +234,22 @@ fn pending_batches_are_bounded_by_max_batches() {
     let mut host = Host::single_voter_leader();
     host.effects.clear();
     let now = host.now;
-    let (limit, most) = (host.replica.config().max_batch_bytes, host.replica.config().max_batches);
+    let (limit, max_batches) = (host.replica.config().max_batch_bytes, host.replica.config().max_batches);
     let mut prepare = || host.replica.prepare_append(6, records(1, limit - 100), now);
     // One batch is open in addition to the `max_batches` completed batches.
-    for _ in 0..=most {
-        prepare().expect("there is room");
+    for _ in 0..=max_batches {
+        prepare().expect("below max_batches");
     }
-    assert_eq!(prepare(), Err(ReplicaAppendError::TooManyBatches { waiting: most }));
-    host.replica.schedule_append(now).expect("it leads");
+    assert_eq!(prepare(), Err(ReplicaAppendError::TooManyBatches { waiting: max_batches }));
+    host.replica.schedule_append(now).expect("is the leader");
     host.tick();
-    assert_eq!(written(&mut host).len(), most + 1);
+    assert_eq!(appended_batches(&mut host).len(), max_batches + 1);
 }
 
 #[test]
 fn a_follower_rejects_appends() {
     let mut host = Host::follower();
-    let refused = ReplicaAppendError::NotLeader { epoch: 5 };
-    assert_eq!(host.replica.prepare_append(5, records(1, 1), host.now), Err(refused));
-    assert_eq!(host.replica.schedule_append(host.now), Err(refused));
+    let not_leader = ReplicaAppendError::NotLeader { epoch: 5 };
+    assert_eq!(host.replica.prepare_append(5, records(1, 1), host.now), Err(not_leader));
+    assert_eq!(host.replica.schedule_append(host.now), Err(not_leader));
 }

@@ -1,6 +1,6 @@
 //! The invariants of voter changes under random requests: one test per invariant.
 
-use crate::quorum::{LEADER, Quorum, SUPPORTED, add_voter, key, on_disk, update_voter};
+use crate::quorum::{LEADER, Quorum, SUPPORTED, add_voter, key, key_on_disk, update_voter};
 use crate::seed::cases;
 use kafka_coordination::kraft::message::{Acknowledge, AddVoter, RemoveVoter};
 use kafka_coordination::kraft::voter_changes::ProbeOutcome;
@@ -41,7 +41,7 @@ enum Step {
 }
 
 fn replica() -> impl Strategy<Value = ReplicaKey> {
-    (1..6, 1..3_u32).prop_map(|(id, disk)| on_disk(id, if id == LEADER { 1 } else { disk }))
+    (1..6, 1..3_u32).prop_map(|(id, disk)| key_on_disk(id, if id == LEADER { 1 } else { disk }))
 }
 
 fn outcome() -> impl Strategy<Value = ProbeOutcome> {
@@ -95,7 +95,7 @@ impl Run {
                 let sent = quorum.probes.len();
                 if let Some(probe) = sent.checked_sub(probe + 1) {
                     let id = quorum.probes[probe].id;
-                    let _ = quorum.probed_late(id, *outcome);
+                    let _ = quorum.complete_probe_with_id(id, *outcome);
                 }
             }
             Step::Fetch { replica, before_end } => {
@@ -132,7 +132,7 @@ where
         // Resigning completes all requests. `Quorum` asserts that no request gets two responses.
         run.quorum.resign();
         for request in &run.requests {
-            prop_assert!(run.quorum.code(*request).is_some(), "{:?} has no response", request);
+            prop_assert!(run.quorum.error_code(*request).is_some(), "{:?} has no response", request);
         }
         Ok(())
     });
@@ -145,18 +145,18 @@ where
 fn a_voters_record_is_written_only_after_the_previous_one_is_committed() {
     after_each_step(|| {
         let mut written = None;
-        let mut mark = None;
+        let mut high_watermark = None;
         move |run, _| {
             prop_assert!(run.quorum.queued.len() <= 1);
-            let now = run.last_written();
-            if now != written {
+            let latest = run.last_written();
+            if latest != written {
                 // The previous `VotersRecord` was committed before this step.
-                prop_assert!(written < mark || written.is_none(), "{now:?} over {written:?}");
-                written = now;
+                prop_assert!(written < high_watermark || written.is_none(), "{latest:?} after {written:?}");
+                written = latest;
             }
-            mark = run.quorum.leader.high_watermark();
+            high_watermark = run.quorum.leader.high_watermark();
             let (in_log, queued) = (run.quorum.log.voters_offset(), &run.quorum.queued);
-            prop_assert!(queued.is_empty() || in_log < mark);
+            prop_assert!(queued.is_empty() || in_log < high_watermark);
             Ok(())
         }
     });
@@ -167,7 +167,7 @@ fn each_request_gets_one_response() {
     after_each_step(|| {
         |run, _| {
             let waiting =
-                run.requests.iter().filter(|request| run.quorum.code(**request).is_none());
+                run.requests.iter().filter(|request| run.quorum.error_code(**request).is_none());
             prop_assert!(waiting.count() <= usize::from(run.quorum.is_pending()));
             Ok(())
         }
@@ -182,9 +182,9 @@ fn consecutive_voter_sets_differ_by_one_voter_and_their_majorities_overlap() {
             let sets: Vec<&VoterSet> = run.quorum.log.voter_sets().map(|(_, set)| set).collect();
             for pair in sets.windows(2) {
                 let [one, next] = pair else { unreachable!() };
-                let lost = one.keys().filter(|key| !next.keys().any(|other| other == *key));
-                let won = next.keys().filter(|key| !one.keys().any(|other| other == *key));
-                prop_assert!(lost.count() + won.count() <= 1);
+                let removed = one.keys().filter(|key| !next.keys().any(|other| other == *key));
+                let added = next.keys().filter(|key| !one.keys().any(|other| other == *key));
+                prop_assert!(removed.count() + added.count() <= 1);
                 prop_assert!(one.has_overlapping_majority(next));
             }
             Ok(())
@@ -197,8 +197,8 @@ fn a_leader_outside_the_committed_voter_set_requests_resignation() {
     after_each_step(|| {
         |run, _| {
             let Quorum { leader, log, .. } = &run.quorum;
-            let committed = leader.high_watermark().and_then(|mark| {
-                let below = log.voter_sets().filter(|(offset, _)| *offset < mark);
+            let committed = leader.high_watermark().and_then(|high_watermark| {
+                let below = log.voter_sets().filter(|(offset, _)| *offset < high_watermark);
                 below.last().map(|(_, set)| set.clone())
             });
             let Some(committed) = committed else { return Ok(()) };
@@ -224,7 +224,7 @@ fn a_change_ends_by_its_deadline() {
 }
 
 #[test]
-fn the_runs_change_voters() {
+fn random_runs_change_the_voter_set() {
     // The invariants would hold trivially if no random run changed the voter set.
     let mut runner = TestRunner::deterministic();
     let mut changes = 0;

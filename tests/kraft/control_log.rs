@@ -71,7 +71,7 @@ fn trimming_at_a_snapshot_keeps_the_voter_set_for_its_header() {
 }
 
 #[test]
-fn a_history_shares_its_sets_with_its_callers() {
+fn a_voter_set_is_stored_without_copying_its_voters() {
     let mut log = ControlLog::new(VoterSet::empty());
     let one = VoterSet::new([voter(1)]);
     log.on_control_batch(0, &[ControlRecord::Voters(one.clone())]).unwrap();
@@ -81,7 +81,7 @@ fn a_history_shares_its_sets_with_its_callers() {
 #[test]
 fn a_log_is_read_up_to_the_largest_offset() {
     let mut log = ControlLog::new(VoterSet::empty());
-    log.on_data(0, i64::MAX - 3).expect("it is the next one");
+    log.on_data(0, i64::MAX - 3).expect("contiguous");
     let records = [ControlRecord::KRaftVersion(KRaftVersion::V1), ControlRecord::SnapshotFooter];
     assert!(log.on_control_batch(i64::MAX - 2, &records).is_ok());
     assert_eq!(log.next_offset(), i64::MAX);
@@ -93,7 +93,7 @@ fn a_snapshot_before_the_start_of_the_log_is_read_once() {
     let mut log = ControlLog::new(VoterSet::empty());
     let snapshot = OffsetAndEpoch::new(5, 1);
     assert_eq!(log.next_read(Some(snapshot), 10, 20), NextRead::Snapshot(snapshot));
-    log.load_snapshot(5, []).expect("it is valid");
+    log.load_snapshot(5, []).expect("valid snapshot");
     // Offsets 5 to 9 are in neither the snapshot nor the log, so the batch at 10 is rejected.
     assert_eq!(log.next_read(Some(snapshot), 10, 20), NextRead::Log { from: 5 });
     assert!(log.on_data(10, 19).is_err());

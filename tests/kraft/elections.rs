@@ -3,7 +3,7 @@
 use crate::host::{
     Host, config, empty_fetch_response, endpoints, header, key, static_storage, storage, voter,
 };
-use crate::peers::{fetched, peer_response, voted};
+use crate::peers::{fetch_response, peer_response, vote_response};
 use crate::random::ZeroRandom;
 use kafka_coordination::kraft::ReplicaRole::{
     Candidate, Follower, Leader, Prospective, Resigned, Unattached,
@@ -29,7 +29,7 @@ fn prospective() -> (Host, [Correlation; 2]) {
 /// A voter of three that has won the pre-vote and sent vote requests to 2 and 3 in epoch 6.
 fn candidate() -> (Host, [Correlation; 2]) {
     let (mut host, [two, _]) = prospective();
-    host.respond(two, voted(true, 5));
+    host.respond(two, vote_response(true, 5));
     assert_eq!(host.role_and_epoch(), (Candidate, 6));
     let requested = vote_requests(&mut host, false);
     (host, requested)
@@ -53,12 +53,12 @@ fn vote_requests(host: &mut Host, is_pre_vote: bool) -> [Correlation; 2] {
     [*two, *three]
 }
 
-fn written(host: &Host) -> Vec<&BatchContent> {
-    let written = host.effects.iter().filter_map(|effect| match effect {
+fn appended_batches(host: &Host) -> Vec<&BatchContent> {
+    let appended_batches = host.effects.iter().filter_map(|effect| match effect {
         ReplicaEffect::Append(batch) => Some(&batch.content),
         _ => None,
     });
-    written.collect()
+    appended_batches.collect()
 }
 
 /// testInitializeAsCandidateAndBecomeLeader, testInitializeAsCandidateAndBecomeLeaderQuorumOfThree.
@@ -73,7 +73,7 @@ fn a_leader_first_writes_its_voters_and_granting_voters() {
         let mut host = Host::start(config(), disk);
         host.elect(&[2]);
         assert_eq!((host.role_and_epoch(), host.leader_id()), ((Leader, 6), Some(1)));
-        let [BatchContent::Control(records)] = &written(&host)[..] else {
+        let [BatchContent::Control(records)] = &appended_batches(&host)[..] else {
             panic!("{:?}", host.effects)
         };
         let change = LeaderChange { leader_id: 1, voters, granting_voters: vec![1, 2] };
@@ -89,7 +89,7 @@ fn a_vote_is_ignored_once_there_is_a_leader() {
     host.begin_quorum_epoch(3, 6);
     assert_eq!((host.role_and_epoch(), host.leader_id()), ((Follower, 6), Some(3)));
     for late in [two, three] {
-        host.respond(late, voted(true, 6));
+        host.respond(late, vote_response(true, 6));
     }
     assert_eq!((host.role_and_epoch(), host.leader_id()), ((Follower, 6), Some(3)));
     let election = host.replica.inspect().state().election();
@@ -98,68 +98,68 @@ fn a_vote_is_ignored_once_there_is_a_leader() {
 
 /// testClusterAuthorizationFailedInVote, and Kafka's equivalents for the other three APIs.
 #[test]
-fn a_replica_that_is_not_authorised_stops() {
-    let refused = ErrorCode::ClusterAuthorizationFailed;
+fn cluster_authorization_failed_is_fatal() {
+    let error = ErrorCode::ClusterAuthorizationFailed;
     let check = |mut host: Host, correlation, response| {
         host.respond(correlation, response);
         assert_eq!(host.replica.fatal(), Some(&Fatal::Unauthorised));
         assert_eq!(host.replica.next_deadline(), None);
     };
     let (host, [two, _]) = candidate();
-    check(host, two, Response::Vote(Answer::failed(refused)));
+    check(host, two, Response::Vote(Answer::failed(error)));
 
     let mut host = Host::unattached();
     host.elect(&[2]);
     let two = host.sent()[0].0;
-    check(host, two, Response::BeginQuorumEpoch(Answer::failed(refused)));
+    check(host, two, Response::BeginQuorumEpoch(Answer::failed(error)));
 
     let mut host = Host::leader();
-    host.replica.resign(6, host.now).expect("it leads");
+    host.replica.resign(6, host.now).expect("is the leader");
     host.tick();
     assert_eq!(host.role_and_epoch(), (Resigned, 6));
     host.tick();
     let two = host.sent()[0].0;
-    check(host, two, Response::EndQuorumEpoch(Answer::failed(refused)));
+    check(host, two, Response::EndQuorumEpoch(Answer::failed(error)));
 
     let mut host = Host::follower();
     host.tick();
     let two = host.sent()[0].0;
-    check(host, two, Response::Fetch(Answer::failed(refused)));
+    check(host, two, Response::Fetch(Answer::failed(error)));
 }
 
 /// Votes are counted against the latest voter set in the log, committed or not.
 #[test]
-fn a_change_of_voters_that_is_not_committed_counts_in_an_election() {
+fn an_uncommitted_voter_set_counts_in_an_election() {
     let mut disk = storage(&[1, 2, 3], &[(9, 4)], ElectionState::with_unknown_leader(5, []));
     let four = ControlRecord::Voters(VoterSet::new([1, 2, 3, 4].map(voter)));
-    disk.control.on_control_batch(10, &[four]).expect("it is the next one");
+    disk.control.on_control_batch(10, &[four]).expect("contiguous");
     disk.log.append(10, 4);
     let mut host = Host::start(config(), disk);
     host.advance(1_000);
     host.tick();
     let requested: Vec<_> = host.sent().into_iter().map(|(it, to, _)| (it, to.id)).collect();
     assert_eq!(requested.iter().map(|(_, id)| *id).collect::<Vec<_>>(), [2, 3, 4]);
-    host.respond(requested[0].0, voted(true, 5));
+    host.respond(requested[0].0, vote_response(true, 5));
     assert_eq!(host.role_and_epoch(), (Prospective, 5), "two of four");
-    host.respond(requested[2].0, voted(true, 5));
+    host.respond(requested[2].0, vote_response(true, 5));
     assert_eq!(host.role_and_epoch(), (Candidate, 6));
 }
 
 #[test]
 fn a_voter_without_known_endpoints_gets_no_request() {
-    let mut elsewhere = voter(3);
-    elsewhere.endpoints = Endpoints::new([Endpoint::new("OTHER", "h3", 9_001)]);
+    let mut on_other_listener = voter(3);
+    on_other_listener.endpoints = Endpoints::new([Endpoint::new("OTHER", "h3", 9_001)]);
     let mut control = ControlLog::new(VoterSet::empty());
-    let voters = ControlRecord::Voters(VoterSet::new([voter(1), voter(2), elsewhere]));
+    let voters = ControlRecord::Voters(VoterSet::new([voter(1), voter(2), on_other_listener]));
     let level = ControlRecord::KRaftVersion(KRaftVersion::V1);
-    control.load_snapshot(0, [level, voters]).expect("it is valid");
-    control.on_data(0, 9).expect("it is the next one");
+    control.load_snapshot(0, [level, voters]).expect("valid snapshot");
+    control.on_data(0, 9).expect("contiguous");
     let disk = storage(&[1, 2, 3], &[(9, 4)], ElectionState::with_unknown_leader(5, []));
     let mut host = Host::start(config(), Storage { control, ..disk });
     host.elect(&[2]);
     assert_eq!(host.role_and_epoch(), (Leader, 6));
     // Kafka terminates on each of the three occasions on which it would send this voter a request.
-    host.replica.resign(6, host.now).expect("it leads");
+    host.replica.resign(6, host.now).expect("is the leader");
     host.tick();
     host.effects.clear();
     host.tick();
@@ -170,10 +170,10 @@ fn a_voter_without_known_endpoints_gets_no_request() {
 #[test]
 fn a_vote_of_another_epoch_is_ignored() {
     let (mut host, [two, _]) = candidate();
-    host.respond(two, voted(true, 5));
+    host.respond(two, vote_response(true, 5));
     assert_eq!(host.role_and_epoch(), (Candidate, 6));
     let (mut host, [two, _]) = candidate();
-    host.respond(two, voted(true, 7));
+    host.respond(two, vote_response(true, 7));
     assert_eq!(host.role_and_epoch(), (Unattached, 7));
 }
 
@@ -217,7 +217,7 @@ fn the_only_voter_leads_at_once_and_notifies_the_host_once_its_epoch_is_committe
 /// KAFKA-16926. Kafka terminates if the leader's endpoints are unknown.
 #[test]
 fn a_leader_without_endpoints_is_followed_once_its_endpoints_are_known() {
-    let election = ElectionState::with_elected_leader(5, 4, None, []).expect("an id");
+    let election = ElectionState::with_elected_leader(5, 4, None, []).expect("valid id");
     let mut host = Host::start(config(), storage(&[1, 2, 3], &[(9, 4)], election));
     assert_eq!(host.replica.role(), Unattached);
     assert_eq!(host.replica.leader_id(), Some(4));
@@ -227,7 +227,7 @@ fn a_leader_without_endpoints_is_followed_once_its_endpoints_are_known() {
     assert!(to.id < 0, "it fetches from a bootstrap server, not {to:?}");
 
     // The bootstrap server is that leader, and has no new records.
-    host.respond(correlation, fetched(4, 5, empty_fetch_response(Some(10))));
+    host.respond(correlation, fetch_response(4, 5, empty_fetch_response(Some(10))));
     let EpochState::Follower(follower) = host.replica.inspect().state() else {
         panic!("{:?}", host.replica.inspect().state());
     };
@@ -262,7 +262,7 @@ fn an_early_or_repeated_handle_timeout_is_harmless() {
     let mut host = Host::unattached();
     host.tick();
     host.effects.clear();
-    let deadline = host.replica.next_deadline().expect("an election is due some time");
+    let deadline = host.replica.next_deadline().expect("the election timeout is set");
     assert!(deadline > host.now);
     for _ in 0..3 {
         host.tick();
@@ -272,18 +272,18 @@ fn an_early_or_repeated_handle_timeout_is_harmless() {
 }
 
 #[test]
-fn a_candidate_that_shuts_down_continues_and_does_not_spin() {
+fn a_prospective_voter_keeps_requesting_votes_during_shutdown_without_spinning() {
     let mut host = Host::unattached();
     host.advance(1_000);
     assert_eq!(host.role_and_epoch(), (Prospective, 5));
     host.replica.shut_down(60_000, host.now);
     host.advance(1_000);
     host.effects.clear();
-    let mut wakes = 0;
+    let mut wake_ups = 0;
     while host.now < Monotonic::from_millis(63_000) {
         host.now = host.replica.next_deadline().expect("the shutdown ends").max(host.now);
         host.tick();
-        wakes += 1;
+        wake_ups += 1;
         if host
             .effects
             .iter()
@@ -295,7 +295,7 @@ fn a_candidate_that_shuts_down_continues_and_does_not_spin() {
     assert!(host.effects.contains(&ReplicaEffect::ShutdownCompleted { is_graceful: false }));
     assert!(host.sent().iter().any(|(_, _, request)| matches!(request, Request::Vote(_))));
     // Two voters get a new request after each timeout of two seconds.
-    assert!(wakes < 100, "{wakes}");
+    assert!(wake_ups < 100, "{wake_ups}");
 }
 
 /// No offset is left for the `LeaderChange` record that starts an epoch.

@@ -19,7 +19,7 @@ use kafka_coordination::kraft::{
     ElectionState, ReadRecords, ReplicaEffect, ReplicaRole, Reply, Storage,
 };
 
-fn fetch_as(
+fn fetch_with_header(
     host: &mut Host,
     header: &RequestHeader<'_>,
     log_end: (i64, i32),
@@ -50,37 +50,37 @@ fn fetch(
     max_wait_ms: i32,
     high_watermark: KnownHighWatermark,
 ) -> Vec<Reply> {
-    fetch_as(host, &header(), log_end, leader_epoch, max_wait_ms, high_watermark)
+    fetch_with_header(host, &header(), log_end, leader_epoch, max_wait_ms, high_watermark)
 }
 
 /// The error, whether there are records, the diverging epoch, and the high watermark.
-fn reported(replies: &[Reply]) -> (ErrorCode, bool, Option<OffsetAndEpoch>, Option<i64>) {
+fn summary(replies: &[Reply]) -> (ErrorCode, bool, Option<OffsetAndEpoch>, Option<i64>) {
     let [Reply::Fetch(response)] = replies else { panic!("{replies:?}") };
     let Some(partition) = &response.partition else { return (response.error, false, None, None) };
     let body = &partition.body;
     (partition.error, body.records.is_some(), body.diverging, body.high_watermark)
 }
 
-pub(super) type Served = PartitionAnswer<FetchedRecords<Option<ReadRecords>>>;
+pub(super) type FetchPartition = PartitionAnswer<FetchedRecords<Option<ReadRecords>>>;
 
-pub(super) fn served(reply: &Reply) -> Served {
+pub(super) fn partition_of(reply: &Reply) -> FetchPartition {
     match reply {
-        Reply::Fetch(response) => response.partition.clone().expect("it is about the partition"),
+        Reply::Fetch(response) => response.partition.clone().expect("has a partition"),
         reply => panic!("{reply:?}"),
     }
 }
 
 /// The immediate response to a fetch, if there is one.
-pub(super) fn immediate_response(host: &mut Host, request: &FetchRecordsRequest) -> Option<Served> {
-    let replies = host.serve(request);
+pub(super) fn immediate_response(host: &mut Host, request: &FetchRecordsRequest) -> Option<FetchPartition> {
+    let replies = host.serve_fetch(request);
     assert!(replies.len() <= 1, "{replies:?}");
-    replies.first().map(served)
+    replies.first().map(partition_of)
 }
 
 pub(super) fn append(host: &mut Host, count: usize) {
     let (epoch, records) = (host.role_and_epoch().1, vec![Bytes::from_static(b"record"); count]);
-    host.replica.prepare_append(epoch, records, host.now).expect("it leads");
-    host.replica.schedule_append(host.now).expect("it leads");
+    host.replica.prepare_append(epoch, records, host.now).expect("is the leader");
+    host.replica.schedule_append(host.now).expect("is the leader");
     host.tick();
 }
 
@@ -106,7 +106,7 @@ fn votes_for_shorter_log(host: &mut Host, epoch: i32) -> bool {
 }
 
 #[test]
-fn a_fetch_completes_at_once_if_there_is_something_new() {
+fn a_fetch_completes_at_once_on_new_data_an_error_or_zero_max_wait() {
     let diverging = OffsetAndEpoch::new(13, 6);
     for (log_end, leader_epoch, max_wait_ms, high_watermark, expected) in [
         ((13, 6), 6, 500, At(12), (ErrorCode::None, false, None, Some(13))),
@@ -124,7 +124,7 @@ fn a_fetch_completes_at_once_if_there_is_something_new() {
     ] {
         let mut host = Host::single_voter_leader();
         let replies = fetch(&mut host, log_end, leader_epoch, max_wait_ms, high_watermark);
-        assert_eq!(reported(&replies), expected, "{log_end:?} {leader_epoch} {max_wait_ms}");
+        assert_eq!(summary(&replies), expected, "{log_end:?} {leader_epoch} {max_wait_ms}");
     }
 }
 
@@ -137,7 +137,7 @@ fn a_leader_moves_past_the_later_epoch_of_a_fetcher() {
         for ms in [0, 1_000, 999] {
             host.advance(ms);
             let replies = fetch(&mut host, log_end, 9, 500, Unsupported);
-            assert_eq!(reported(&replies), (ErrorCode::UnknownLeaderEpoch, false, None, None));
+            assert_eq!(summary(&replies), (ErrorCode::UnknownLeaderEpoch, false, None, None));
             assert_eq!(
                 host.role_and_epoch(),
                 (ReplicaRole::Leader, 6),
@@ -157,8 +157,8 @@ fn a_fetch_is_still_delayed_after_10_000_fetches_with_the_maximum_wait() {
         assert_eq!(fetch(&mut host, (13, 6), 6, i32::MAX, Unsupported), []);
     }
     // The limit of delayed fetches is reached, so an earlier fetch completes instead.
-    let answered = fetch(&mut host, (13, 6), 6, 500, Unsupported);
-    assert_eq!(reported(&answered), (ErrorCode::None, false, None, Some(13)));
+    let completed = fetch(&mut host, (13, 6), 6, 500, Unsupported);
+    assert_eq!(summary(&completed), (ErrorCode::None, false, None, Some(13)));
     host.advance(499);
     assert_eq!(host.replies(), []);
     host.advance(1);
@@ -180,24 +180,24 @@ fn fetches_of_every_version_count_and_later_versions_get_the_leaders_endpoint() 
         let Reply::Fetch(response) = host.reply() else { panic!("{:?}", host.effects) };
         let ids: Vec<_> = response.nodes.iter().map(|node| node.id).collect();
         assert_eq!(ids, if version >= 17 { vec![1] } else { vec![] });
-        assert_eq!(served(host.reply()).body.high_watermark, Some(13));
+        assert_eq!(partition_of(host.reply()).body.high_watermark, Some(13));
     }
 }
 
 /// KAFKA-16535: a fetch offset inside a batch acknowledges only the earlier batches.
 /// testDescribeQuorumNonMonotonicFollowerFetch.
 #[test]
-fn a_fetch_from_within_a_batch_counts_up_to_its_start() {
+fn a_fetch_offset_inside_a_batch_counts_as_the_base_offset() {
     let mut host = Host::leader();
     append(&mut host, 2);
-    host.serve(&fetch_request(2, (15, 6), 6));
+    host.serve_fetch(&fetch_request(2, (15, 6), 6));
     assert_eq!(host.replica.log().high_watermark(), 15);
     let caught_up = state(&host, 2).and_then(ReplicaState::last_caught_up);
     assert_eq!(caught_up, Some(host.now));
     host.now = host.now.saturating_add(10);
-    let replies = host.serve_within(&fetch_request(2, (14, 6), 6), 13);
-    let response = served(&replies[0]);
-    let read = response.body.records.expect("records are read from the batch on that holds it");
+    let replies = host.serve_fetch_in_batch(&fetch_request(2, (14, 6), 6), 13);
+    let response = partition_of(&replies[0]);
+    let read = response.body.records.expect("the response has records");
     assert_eq!(read.from, 14);
     let two = state(&host, 2).expect("a voter");
     assert_eq!((two.end_offset(), two.last_fetch()), (Some(13), Some(host.now)));
@@ -208,7 +208,7 @@ fn a_fetch_from_within_a_batch_counts_up_to_its_start() {
 /// KAFKA-15078, testLeaderImmediatelySendsSnapshotId, testFetchRequestOffsetLessThanLogStart and
 /// others.
 #[test]
-fn a_fetcher_that_needs_deleted_records_is_sent_to_the_snapshot() {
+fn a_fetch_of_deleted_records_returns_the_snapshot_id() {
     let snapshot = Some(OffsetAndEpoch::new(5, 2));
     // Ten records of epoch 3 start at offset 5. The earlier records are only in the snapshot or,
     // with `starts_at_0`, also in the log.
@@ -285,7 +285,7 @@ fn a_fetch_response_has_the_leaders_endpoint_for_the_requests_listener() {
         let Reply::Fetch(response) = host.reply() else { panic!("{:?}", host.effects) };
         let hosts: Vec<_> = response.nodes.iter().map(|node| node.host.as_str()).collect();
         assert_eq!(hosts, expected.into_iter().collect::<Vec<_>>());
-        assert_eq!(served(host.reply()).leader_id, Some(1));
+        assert_eq!(partition_of(host.reply()).leader_id, Some(1));
     }
 }
 
@@ -300,10 +300,10 @@ fn a_delayed_fetch_completes_on_a_new_high_watermark_if_its_version_supports_tha
         by_observer.high_watermark = known;
         assert_eq!(immediate_response(&mut host, &by_observer), None);
         // Then 13 is committed, and all delayed fetches complete.
-        let replies = host.serve(&fetch_request(2, (13, 6), 6));
+        let replies = host.serve_fetch(&fetch_request(2, (13, 6), 6));
         assert_eq!(replies.len(), 2, "{replies:?}");
         for reply in replies {
-            let response = served(&reply);
+            let response = partition_of(&reply);
             assert_eq!((response.error, response.body.high_watermark), (ErrorCode::None, Some(13)));
         }
         for (known, waits) in
@@ -325,24 +325,24 @@ fn delayed_fetches_complete_in_order_of_arrival() {
     let waiting =
         |id| FetchRecordsRequest { high_watermark: At(13), ..fetch_request(id, (13, 6), 6) };
     let mut host = Host::leader();
-    host.serve(&fetch_request(2, (13, 6), 6));
+    host.serve_fetch(&fetch_request(2, (13, 6), 6));
     let mut ids = Vec::new();
     for id in [8, 7, 9, 3] {
         assert_eq!(immediate_response(&mut host, &waiting(id)), None);
         ids.push(id);
     }
     append(&mut host, 1);
-    let answered: Vec<_> = host
+    let completed: Vec<_> = host
         .effects
         .iter()
         .filter_map(|effect| match effect {
             ReplicaEffect::Reply { request, reply } => {
-                Some((request.0, served(reply).body.records))
+                Some((request.0, partition_of(reply).body.records))
             }
             _ => None,
         })
         .collect();
-    let (order, records): (Vec<_>, Vec<_>) = answered.into_iter().unzip();
+    let (order, records): (Vec<_>, Vec<_>) = completed.into_iter().unzip();
     assert_eq!(order.len(), ids.len(), "each once");
     assert!(order.is_sorted(), "{order:?}");
     let read = records[0].expect("there is something to read");
@@ -358,25 +358,25 @@ fn delayed_fetches_complete_in_order_of_arrival() {
 /// leader.
 #[test]
 fn delayed_fetches_fail_when_the_leadership_ends() {
-    let leave: [(Transition, Option<i32>, i32); 3] = [
+    let transitions: [(Transition, Option<i32>, i32); 3] = [
         (|host| _ = host.begin_quorum_epoch(2, 7), Some(2), 7),
         (|host| assert!(!votes_for_shorter_log(host, 7)), None, 7),
         (
             |host| {
-                host.replica.resign(6, host.now).expect("it leads");
+                host.replica.resign(6, host.now).expect("is the leader");
                 host.tick();
             },
             Some(1),
             6,
         ),
     ];
-    for (leave, leader_id, epoch) in leave {
+    for (transition, leader_id, epoch) in transitions {
         let mut host = Host::leader();
         let mut waiting = fetch_request(3, (13, 6), 6);
         waiting.high_watermark = Unsupported;
-        host.serve(&fetch_request(2, (13, 6), 6));
+        host.serve_fetch(&fetch_request(2, (13, 6), 6));
         assert_eq!(immediate_response(&mut host, &waiting), None);
-        leave(&mut host);
+        transition(&mut host);
         let replies = host.effects.iter().filter_map(|effect| match effect {
             ReplicaEffect::Reply { reply: Reply::Fetch(response), .. } => {
                 response.partition.clone()

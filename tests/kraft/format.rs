@@ -28,7 +28,7 @@ fn initial_voters(string: &str) -> Result<DynamicVoters, ParseVotersError> {
 }
 
 #[test]
-fn a_voter_is_an_id_a_host_a_port_and_a_directory() {
+fn a_dynamic_voter_is_parsed_from_id_host_port_and_directory_id() {
     for (string, host) in [
         ("2@localhost:8020:DIR", "localhost"),
         ("2@10.0.0.1:8020:DIR", "10.0.0.1"),
@@ -82,7 +82,7 @@ fn each_mistake_in_a_voter_has_its_error() {
 #[test]
 fn initial_voters_are_separated_by_commas() {
     let voters = initial_voters("2@b:1:DIR, ,1@a:1:DIR").unwrap_err();
-    assert_eq!(voters, ParseVotersError::Voter(ParseVoterError::NoAt), "a space is no voter");
+    assert_eq!(voters, ParseVotersError::Voter(ParseVoterError::NoAt), "a blank entry is invalid");
     let voters = initial_voters(" 2@b:1:DIR,,1@a:1:DIR, ").unwrap();
     assert_eq!(voters.iter().map(DynamicVoter::node_id).collect::<Vec<_>>(), [1, 2]);
     assert_eq!(voters.to_string(), format!("1@a:1:{DIRECTORY},2@b:1:{DIRECTORY}"));
@@ -95,7 +95,7 @@ fn initial_voters_are_separated_by_commas() {
 }
 
 #[test]
-fn static_voters_are_an_id_and_an_address_each() {
+fn static_voters_are_parsed_from_ids_and_addresses() {
     let voters: StaticVoters =
         "1@10.0.0.1:9092, 2@[::1]:9093,3@PLAINTEXT://c:9094,1@d:1".parse().unwrap();
     let all: Vec<_> = voters.iter().map(|(id, it)| (id, &*it.host, it.port)).collect();
@@ -103,7 +103,7 @@ fn static_voters_are_an_id_and_an_address_each() {
     let set = voters.to_voter_set(&listener()).unwrap();
     assert!(set.iter().all(|voter| voter.supported_versions == SupportedVersions::ONLY_V0));
     assert!(set.is_voter(&ReplicaKey::without_directory(3)));
-    for wrong in [
+    for invalid in [
         "1",
         "1@",
         "1:",
@@ -117,11 +117,11 @@ fn static_voters_are_an_id_and_an_address_each() {
         "1@kafka1:-1",
         "1@kafka1:65536",
     ] {
-        assert!(wrong.parse::<StaticVoters>().is_err(), "{wrong}");
+        assert!(invalid.parse::<StaticVoters>().is_err(), "{invalid}");
     }
     assert!("".parse::<StaticVoters>().unwrap().is_empty());
-    let everywhere: StaticVoters = "1@a:1,2@0.0.0.0:1".parse().unwrap();
-    let error = everywhere.to_voter_set(&listener()).unwrap_err();
+    let on_wildcard: StaticVoters = "1@a:1,2@0.0.0.0:1".parse().unwrap();
+    let error = on_wildcard.to_voter_set(&listener()).unwrap_err();
     assert_eq!(error, AddressError::NonRoutable { id: 2 });
 }
 
@@ -176,8 +176,8 @@ fn a_node_needs_roles_and_static_voters_or_bootstrap_servers() {
         let node = NodeConfig { bootstrap_servers: BootstrapServers::default(), ..node(roles) };
         assert_eq!(node.check(), Err(NodeConfigError::NoQuorum));
     }
-    let nothing = NodeConfig { roles: None, ..node(ProcessRoles::Broker) };
-    assert_eq!(nothing.check(), Err(NodeConfigError::NoRoles));
+    let no_roles = NodeConfig { roles: None, ..node(ProcessRoles::Broker) };
+    assert_eq!(no_roles.check(), Err(NodeConfigError::NoRoles));
 }
 
 #[test]
@@ -196,7 +196,7 @@ fn controllers_are_static_voters_and_brokers_are_not() {
 }
 
 #[test]
-fn controller_listeners_belong_to_controllers() {
+fn listeners_and_auto_join_must_match_the_process_roles() {
     let mut unnamed = node(ProcessRoles::Controller);
     unnamed.controller_listener_names.clear();
     assert_eq!(unnamed.check(), Err(NodeConfigError::NoControllerListenerNames));
@@ -243,7 +243,7 @@ fn the_wildcard_address_is_never_advertised() {
 // KAFKA-20380.
 #[test]
 fn a_controller_on_the_wildcard_address_advertises_its_static_voter_address() {
-    let everywhere = |mut node: NodeConfig| {
+    let on_wildcard = |mut node: NodeConfig| {
         node.listeners = vec![
             Endpoint::new("CONTROLLER", "0.0.0.0", 9_093),
             Endpoint::new("OTHER", "0.0.0.0", 9_095),
@@ -251,19 +251,19 @@ fn a_controller_on_the_wildcard_address_advertises_its_static_voter_address() {
         node.controller_listener_names = vec!["CONTROLLER".into(), "OTHER".into()];
         node
     };
-    let fixed = everywhere(with_static_voters(ProcessRoles::Controller));
-    let listeners = fixed.advertised_controller_listeners();
+    let static_node = on_wildcard(with_static_voters(ProcessRoles::Controller));
+    let listeners = static_node.advertised_controller_listeners();
     assert_eq!(
         listeners,
         [Endpoint::new("CONTROLLER", "c", 9_094), Endpoint::new("OTHER", "", 9_095)]
     );
-    let dynamic = everywhere(node(ProcessRoles::Controller));
+    let dynamic = on_wildcard(node(ProcessRoles::Controller));
     let listeners = dynamic.advertised_controller_listeners();
     assert_eq!(
         listeners,
         [Endpoint::new("CONTROLLER", "", 9_093), Endpoint::new("OTHER", "", 9_095)]
     );
-    let mut reported = everywhere(node(ProcessRoles::Controller));
+    let mut reported = on_wildcard(node(ProcessRoles::Controller));
     reported.advertised_listeners = vec![Endpoint::new("OTHER", "o", 1)];
     assert_eq!(reported.advertised_controller_listeners()[1], Endpoint::new("OTHER", "o", 1));
 }
@@ -403,20 +403,20 @@ fn mandatory_options_are_required() {
     let unnamed = NodeConfig { controller_listener_names: Vec::new(), ..plain.clone() };
     let result = plan(&request(&unnamed, InitialQuorum::NoControllers));
     assert_eq!(result, Err(FormatError::NoControllerListenerName));
-    let nothing = NodeConfig { roles: None, ..plain.clone() };
-    let result = plan(&request(&nothing, InitialQuorum::NoControllers));
+    let no_roles = NodeConfig { roles: None, ..plain.clone() };
+    let result = plan(&request(&no_roles, InitialQuorum::NoControllers));
     assert_eq!(result, Err(FormatError::NoRoles));
 }
 
 #[test]
 fn kraft_version_must_match_a_static_or_dynamic_quorum() {
-    let (dynamic, fixed) =
+    let (dynamic, static_node) =
         (node(ProcessRoles::Controller), with_static_voters(ProcessRoles::Controller));
     for (node, level, error) in [
         (&dynamic, 0, FormatError::LevelZeroOfDynamicQuorum),
-        (&fixed, 1, FormatError::LevelOfStaticQuorum { level: 1 }),
+        (&static_node, 1, FormatError::LevelOfStaticQuorum { level: 1 }),
         (&dynamic, 999, FormatError::UnknownKRaftVersion { level: 999 }),
-        (&fixed, -1, FormatError::UnknownKRaftVersion { level: -1 }),
+        (&static_node, -1, FormatError::UnknownKRaftVersion { level: -1 }),
     ] {
         let mut request = request(node, InitialQuorum::NoControllers);
         request.kraft_version = Some(level);
@@ -438,7 +438,7 @@ fn formatted_directories_are_ignored_or_rejected() {
 }
 
 #[test]
-fn directories_differ_in_their_ids() {
+fn each_directory_gets_a_distinct_id() {
     let node = node(ProcessRoles::Broker);
     let mut request = request(&node, InitialQuorum::Unspecified);
     request.metadata_directory = None;

@@ -1,6 +1,6 @@
 //! The invariants of a leader's state under random operations: one test per invariant.
 
-use crate::quorum::{EPOCH, FETCH_TIMEOUT_MS, LEADER, on_disk};
+use crate::quorum::{EPOCH, FETCH_TIMEOUT_MS, LEADER, key_on_disk};
 use crate::seed::cases;
 use kafka_coordination::Monotonic;
 use kafka_coordination::kraft::voter_changes::{
@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 const CASES: u32 = 300;
 
-const START: i64 = 10;
+const EPOCH_START_OFFSET: i64 = 10;
 
 /// An input to the leader.
 #[derive(Clone, Debug)]
@@ -23,7 +23,7 @@ enum Step {
     /// Appends `records` records, and optionally changes the voter set.
     Append { records: i64, voters: Option<Vec<ReplicaKey>> },
     /// Flushes all except the last `unflushed` records.
-    Flush { but: i64 },
+    Flush { unflushed: i64 },
     /// A replica fetches from `before_end` records before the log end offset.
     Fetch { replica: ReplicaKey, before_end: i64 },
     /// A replica fetches a snapshot.
@@ -34,7 +34,7 @@ enum Step {
 
 fn replica() -> impl Strategy<Value = ReplicaKey> {
     // The leader always has its first directory id.
-    (1..7, 1..3_u32).prop_map(|(id, disk)| on_disk(id, if id == LEADER { 1 } else { disk }))
+    (1..7, 1..3_u32).prop_map(|(id, disk)| key_on_disk(id, if id == LEADER { 1 } else { disk }))
 }
 
 fn voter_keys() -> impl Strategy<Value = Vec<ReplicaKey>> {
@@ -45,7 +45,7 @@ fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
         3 => (0..4_i64, prop::option::of(voter_keys()))
             .prop_map(|(records, voters)| Step::Append { records, voters }),
-        2 => (0..3_i64).prop_map(|but| Step::Flush { but }),
+        2 => (0..3_i64).prop_map(|unflushed| Step::Flush { unflushed }),
         8 => (replica(), 0..6_i64)
             .prop_map(|(replica, before_end)| Step::Fetch { replica, before_end }),
         1 => replica().prop_map(|replica| Step::Snapshot { replica }),
@@ -71,20 +71,20 @@ struct Run {
 
 impl Run {
     fn new(voters: Vec<ReplicaKey>) -> Self {
-        let local = node(on_disk(LEADER, 1));
+        let local = node(key_on_disk(LEADER, 1));
         let voters: VoterSet = voters.into_iter().map(node).chain([local.clone()]).collect();
         let now = Monotonic::from_millis(0);
         let election = Election {
             local,
             epoch: EPOCH,
-            epoch_start_offset: START,
+            epoch_start_offset: EPOCH_START_OFFSET,
             voters: voters.clone(),
             kraft_version: KRaftVersion::V1,
             granting_voters: Vec::new(),
             fetch_timeout_ms: FETCH_TIMEOUT_MS,
         };
         let leader = Leader::new(election, now).unwrap();
-        Self { leader, voters, end: START, flushed: START, now, moved: None }
+        Self { leader, voters, end: EPOCH_START_OFFSET, flushed: EPOCH_START_OFFSET, now, moved: None }
     }
 
     fn step(&mut self, step: &Step) {
@@ -96,9 +96,9 @@ impl Run {
                 }
                 self.leader.appended(self.end, &self.voters).unwrap()
             }
-            Step::Flush { but } => {
+            Step::Flush { unflushed } => {
                 self.leader.appended(self.end, &self.voters).unwrap();
-                self.flushed = self.flushed.max(self.end - but);
+                self.flushed = self.flushed.max(self.end - unflushed);
                 self.leader.flushed(self.flushed).unwrap()
             }
             Step::Fetch { replica, before_end } => {
@@ -140,19 +140,19 @@ where
 }
 
 #[test]
-fn the_high_watermark_never_goes_back_and_lies_within_the_own_epoch() {
+fn the_high_watermark_is_monotonic_and_within_the_leaders_epoch() {
     after_each_step(|_| {
         let mut last = None;
         move |run, _| {
-            let mark = run.leader.high_watermark();
-            prop_assert!(mark >= last, "{mark:?} after {last:?}");
-            prop_assert!(mark.is_none_or(|mark| START < mark && mark <= run.end));
+            let high_watermark = run.leader.high_watermark();
+            prop_assert!(high_watermark >= last, "{high_watermark:?} after {last:?}");
+            prop_assert!(high_watermark.is_none_or(|high_watermark| EPOCH_START_OFFSET < high_watermark && high_watermark <= run.end));
             if run.moved.is_some() {
-                prop_assert!(run.moved == mark && mark > last);
+                prop_assert!(run.moved == high_watermark && high_watermark > last);
             } else {
-                prop_assert_eq!(mark, last);
+                prop_assert_eq!(high_watermark, last);
             }
-            last = mark;
+            last = high_watermark;
             Ok(())
         }
     });
@@ -163,7 +163,7 @@ fn the_high_watermark_never_goes_back_and_lies_within_the_own_epoch() {
 struct Model {
     ends: BTreeMap<ReplicaKey, i64>,
     flushed: Option<i64>,
-    mark: Option<i64>,
+    high_watermark: Option<i64>,
     voters: Vec<ReplicaKey>,
 }
 
@@ -186,14 +186,14 @@ impl Model {
             }
             _ => return,
         }
-        let leader = on_disk(LEADER, 1);
+        let leader = key_on_disk(LEADER, 1);
         let end = |key: &ReplicaKey| {
             if *key == leader { self.flushed } else { self.ends.get(key).copied() }
         };
         let mut ends: Vec<_> = self.voters.iter().map(end).collect();
         ends.sort_by(|one, other| other.cmp(one));
-        let candidate = ends[ends.len() / 2].filter(|&end| end > START);
-        self.mark = self.mark.max(candidate);
+        let candidate = ends[ends.len() / 2].filter(|&end| end > EPOCH_START_OFFSET);
+        self.high_watermark = self.high_watermark.max(candidate);
     }
 }
 
@@ -203,7 +203,7 @@ fn the_high_watermark_is_the_median_end_offset() {
         let mut model = Model { voters: run.voters.keys().collect(), ..Model::default() };
         move |run, step| {
             model.step(run, step);
-            prop_assert_eq!(run.leader.high_watermark(), model.mark);
+            prop_assert_eq!(run.leader.high_watermark(), model.high_watermark);
             Ok(())
         }
     });
@@ -227,10 +227,10 @@ fn majority_end_offset_is_the_median() {
 fn a_majority_has_the_records_that_a_fetch_commits() {
     after_each_step(|_| {
         |run, step| {
-            let (Some(mark), Step::Fetch { .. }) = (run.moved, step) else { return Ok(()) };
+            let (Some(high_watermark), Step::Fetch { .. }) = (run.moved, step) else { return Ok(()) };
             let has = |key: ReplicaKey, end: Option<i64>| {
                 let end = if key.id == LEADER { Some(run.flushed) } else { end };
-                end >= Some(mark)
+                end >= Some(high_watermark)
             };
             let states = run.leader.voter_states();
             let count = states.filter(|state| has(state.key(), state.end_offset())).count();
@@ -279,11 +279,11 @@ fn preferred_successors_are_the_other_voters_by_descending_end_offset() {
     after_each_step(|_| {
         |run, _| {
             let successors = run.leader.preferred_successors();
-            let named: BTreeSet<_> = successors.iter().copied().collect();
-            let leader = on_disk(LEADER, 1);
+            let distinct: BTreeSet<_> = successors.iter().copied().collect();
+            let leader = key_on_disk(LEADER, 1);
             let others: BTreeSet<_> = run.voters.keys().filter(|key| *key != leader).collect();
-            prop_assert_eq!(&named, &others);
-            prop_assert_eq!(named.len(), successors.len());
+            prop_assert_eq!(&distinct, &others);
+            prop_assert_eq!(distinct.len(), successors.len());
             let end = |key: &ReplicaKey| run.leader.replica(key).unwrap().end_offset();
             // `None` sorts before every offset.
             prop_assert!(successors.iter().map(end).is_sorted_by(|one, next| one >= next));

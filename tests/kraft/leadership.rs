@@ -21,17 +21,17 @@ fn acknowledged_leader() -> Host {
 
 /// Responds to all sent `BeginQuorumEpoch` requests. Returns the ids of their destinations.
 fn acknowledge(host: &mut Host) -> Vec<i32> {
-    let begun = host.sent().into_iter().map(|(correlation, to, request)| {
+    let requests = host.sent().into_iter().map(|(correlation, to, request)| {
         assert!(matches!(request, Request::BeginQuorumEpoch(_)), "{request:?}");
         (correlation, to.id)
     });
-    let begun: Vec<_> = begun.collect();
-    for (correlation, _) in &begun {
+    let requests: Vec<_> = requests.collect();
+    for (correlation, _) in &requests {
         let response = peer_response(ErrorCode::None, Some(1), 6, ());
         host.respond(*correlation, Response::BeginQuorumEpoch(response));
     }
     host.tick();
-    begun.into_iter().map(|(_, id)| id).collect()
+    requests.into_iter().map(|(_, id)| id).collect()
 }
 
 /// KAFKA-16926, testBeginQuorumEpochHeartbeat.
@@ -44,7 +44,7 @@ fn a_voter_that_does_not_fetch_gets_begin_quorum_epoch_every_half_fetch_timeout(
     host.advance(500);
     assert_eq!(acknowledge(&mut host), [2, 3]);
     host.advance(500);
-    host.serve(&fetch_request(2, (13, 6), 6));
+    host.serve_fetch(&fetch_request(2, (13, 6), 6));
     host.effects.clear();
     host.advance(500);
     assert_eq!(acknowledge(&mut host), [3]);
@@ -55,7 +55,7 @@ fn a_voter_that_does_not_fetch_gets_begin_quorum_epoch_every_half_fetch_timeout(
 /// Until a voter has responded, Kafka's poll timeout ignores when the next `BeginQuorumEpoch` is
 /// due.
 #[test]
-fn a_leader_has_a_deadline_for_requests_that_it_must_repeat() {
+fn a_leader_has_a_deadline_for_resending_begin_quorum_epoch() {
     let mut host = Host::unattached();
     host.elect(&[2]);
     assert_eq!(host.sent().len(), 2, "they have just been notified");
@@ -66,10 +66,10 @@ fn a_leader_has_a_deadline_for_requests_that_it_must_repeat() {
 #[test]
 fn an_expiring_delayed_fetch_does_not_count_for_check_quorum() {
     let mut host = acknowledged_leader();
-    host.serve(&fetch_request(2, (13, 6), 6));
+    host.serve_fetch(&fetch_request(2, (13, 6), 6));
     let mut waiting = fetch_request(2, (13, 6), 6);
     waiting.high_watermark = KnownHighWatermark::At(13);
-    assert_eq!(host.serve(&waiting), []);
+    assert_eq!(host.serve_fetch(&waiting), []);
     host.advance(500);
     assert!(matches!(host.reply(), Reply::Fetch(_)));
     host.effects.clear();
@@ -85,7 +85,7 @@ fn a_leader_that_no_majority_fetches_from_resigns() {
         for _ in 0..5 {
             host.advance(500);
             for id in by {
-                host.serve(&fetch_request(*id, (13, 6), 6));
+                host.serve_fetch(&fetch_request(*id, (13, 6), 6));
             }
         }
         host.advance(499);
@@ -99,7 +99,7 @@ fn a_leader_that_no_majority_fetches_from_resigns() {
 
     let mut host = acknowledged_leader();
     host.advance(2_999);
-    host.serve(&fetch_request(2, (13, 6), 6));
+    host.serve_fetch(&fetch_request(2, (13, 6), 6));
     host.advance(2_999);
     assert_eq!(host.role_and_epoch(), (Leader, 6));
     host.advance(1);
@@ -112,7 +112,7 @@ fn a_diverging_fetch_does_not_count_for_check_quorum() {
     let mut host = acknowledged_leader();
     for _ in 0..6 {
         host.advance(500);
-        let replies = host.serve(&fetch_request(2, (99, 6), 6));
+        let replies = host.serve_fetch(&fetch_request(2, (99, 6), 6));
         let [Reply::Fetch(response)] = &replies[..] else { panic!("{replies:?}") };
         let diverging = response.partition.as_ref().and_then(|it| it.body.diverging);
         assert_eq!(
@@ -128,7 +128,7 @@ fn a_diverging_fetch_does_not_count_for_check_quorum() {
 fn a_snapshot_fetch_counts_for_check_quorum() {
     let run = |by: Option<i32>| {
         let mut host = acknowledged_leader();
-        host.serve(&fetch_request(2, (13, 6), 6));
+        host.serve_fetch(&fetch_request(2, (13, 6), 6));
         let snapshot = OffsetAndEpoch::new(13, 6);
         assert!(host.replica.snapshot_made(snapshot));
         for _ in 0..6 {
@@ -160,15 +160,15 @@ fn a_snapshot_fetch_counts_for_check_quorum() {
 fn a_voter_that_is_removed_may_still_respond() {
     let mut host = Host::unattached();
     host.elect(&[2]);
-    let begun = host.sent();
-    host.serve(&fetch_request(2, (13, 6), 6));
+    let requests = host.sent();
+    host.serve_fetch(&fetch_request(2, (13, 6), 6));
     let id = host.request_id();
     let request = RemoveVoter { cluster_id: None, voter: key(3) };
     host.replica.handle_remove_voter(id, &request, &mut ZeroRandom, host.now);
     host.execute_effects();
     host.tick();
     assert_eq!(host.replica.latest_voters().voters.ids().collect::<Vec<_>>(), [1, 2]);
-    let (three, to, _) = begun.last().expect("both were notified");
+    let (three, to, _) = requests.last().expect("both were notified");
     assert_eq!(to.id, 3);
     let response = peer_response(ErrorCode::None, Some(1), 6, ());
     host.respond(*three, Response::BeginQuorumEpoch(response));

@@ -58,7 +58,7 @@ fn a_fetcher_gets_the_diverging_epoch() {
 }
 
 #[test]
-fn a_leader_that_has_not_written_yet_has_its_epoch_at_the_end() {
+fn the_log_end_has_a_new_leaders_epoch_before_its_first_append() {
     let mut log = log(LogIndex::new(), &[(4, 1)]);
     log.start_epoch(3);
     assert_eq!(log.end(), end(5, 3));
@@ -91,7 +91,7 @@ fn the_log_before_a_snapshot_is_deleted_if_it_is_committed() {
     assert!(!log.delete_before(end(6, 3)), "there is no such snapshot");
     assert!(log.delete_before(end(7, 3)));
     assert_eq!((log.start_offset(), log.end()), (7, end(10, 3)));
-    assert!(!log.delete_before(end(7, 3)), "it is done");
+    assert!(!log.delete_before(end(7, 3)), "already deleted");
     assert!(log.truncate_to(7).is_err(), "8 is committed");
     assert_eq!(log.end_offset(), 10);
 }
@@ -138,7 +138,7 @@ fn a_snapshot_that_is_ahead_of_the_log_replaces_it() {
 }
 
 #[test]
-fn the_latest_snapshot_is_known() {
+fn snapshots_are_sorted_and_deduplicated() {
     let mut log = log(LogIndex::new(), &[(9, 1)]);
     assert_eq!(log.latest_snapshot(), None);
     for snapshot in [end(6, 1), end(3, 1), end(6, 1)] {

@@ -1,11 +1,11 @@
-//! Tests of the KRaft metadata quorum. A replica does no I/O: it returns effects (send, append,
+//! Tests of the metadata quorum. A replica does no I/O: it returns effects (send, append,
 //! flush), which its host, here the test, executes.
 //!
 //! | Subject | Modules |
 //! |---|---|
-//! | one replica, with scripted inputs | `startup`, `elections`, `votes`, `following`, `peer_requests`, `snapshots`, `state_machine`, `requests`, `joining`, `zero_timeouts`, `monitoring` |
+//! | one replica, with scripted inputs | `startup`, `elections`, `votes`, `follower`, `peer_requests`, `snapshots`, `state_machine`, `invalid_messages`, `auto_join_and_update`, `zero_timeouts`, `monitoring` |
 //! | one leader | `leadership`, `appends`, `fetches`, `administration`, `resignation` |
-//! | voter changes, without a `Replica` | `adding_voters`, `removing_voters`, `updating_voters`, `rejected_changes`, `new_leaders`, `upgrade`, `leader` |
+//! | voter changes, without a `Replica` | `adding_voters`, `removing_voters`, `updating_voters`, `rejected_changes`, `new_leaders`, `upgrade`, `leader_state` |
 //! | persistent state and formats | `voters`, `control_log`, `log_index`, `records`, `format` |
 //! | invariants under random input | `voter_invariants`, `leader_invariants`, `change_invariants`, `any_input` |
 //!
@@ -37,10 +37,10 @@ mod change_invariants;
 mod control_log;
 mod elections;
 mod fetches;
-mod following;
+mod follower;
 mod format;
-mod joining;
-mod leader;
+mod auto_join_and_update;
+mod leader_state;
 mod leader_invariants;
 mod leadership;
 mod log_index;
@@ -54,7 +54,7 @@ mod quorum;
 mod records;
 mod rejected_changes;
 mod removing_voters;
-mod requests;
+mod invalid_messages;
 mod resignation;
 #[path = "../support/seed.rs"]
 mod seed;

@@ -1,7 +1,7 @@
 //! What an operator sees of a replica: stats, `tracing` events and config errors.
 
 use crate::events::events;
-use crate::following::{control, diverging, records, truncate};
+use crate::follower::{control, diverging, records, truncate};
 use crate::host::{Host, config, key, voter};
 use crate::peers::fetch_request;
 use crate::random::ZeroRandom;
@@ -21,8 +21,8 @@ fn an_election_and_a_resignation_are_logged_and_counted() {
     let logged = info_events(|| host.elect(&[2]));
     assert_eq!(logged, ["election started epoch=6", "leader elected epoch=6 leader_id=1"]);
     // Voter 2 commits the log, and observer 4 fetches it.
-    host.serve(&fetch_request(2, (13, 6), 6));
-    host.serve(&fetch_request(4, (13, 6), 6));
+    host.serve_fetch(&fetch_request(2, (13, 6), 6));
+    host.serve_fetch(&fetch_request(4, (13, 6), 6));
     let stats = host.replica.stats();
     assert_eq!((stats.role, stats.epoch, stats.leader_id), (ReplicaRole::Leader, 6, Some(1)));
     assert_eq!((stats.high_watermark, stats.log_end_offset), (13, 13));
@@ -36,7 +36,7 @@ fn an_election_and_a_resignation_are_logged_and_counted() {
 }
 
 #[test]
-fn a_follower_logs_voter_changes_and_truncations_and_no_plain_fetch() {
+fn a_follower_logs_voter_changes_and_truncations_but_not_fetches() {
     let mut host = Host::follower();
     assert_eq!(info_events(|| host.fetch(2, records(Vec::new(), 5))), [""; 0]);
     let voters = ControlRecord::Voters(VoterSet::new([1, 2].map(voter)));
@@ -56,7 +56,7 @@ fn a_follower_logs_voter_changes_and_truncations_and_no_plain_fetch() {
 #[test]
 fn a_leader_logs_the_voter_that_it_removes() {
     let mut host = Host::leader();
-    host.serve(&fetch_request(2, (13, 6), 6));
+    host.serve_fetch(&fetch_request(2, (13, 6), 6));
     let request = RemoveVoter { cluster_id: None, voter: key(3) };
     let logged = info_events(|| {
         let id = host.request_id();
@@ -67,7 +67,7 @@ fn a_leader_logs_the_voter_that_it_removes() {
 }
 
 #[test]
-fn a_config_that_cannot_work_is_invalid() {
+fn validate_rejects_invalid_configs() {
     let error = |change: fn(&mut ReplicaConfig)| {
         let mut config = config();
         change(&mut config);

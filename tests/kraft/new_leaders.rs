@@ -9,8 +9,8 @@ fn a_new_leader_inherits_an_uncommitted_change() {
     let log = log(&[(2, voters([1, 2, 3])), (21, voters([1, 2, 3, 4]))]);
     let mut quorum = Quorum::elected(voter(3), log);
     assert_eq!(quorum.end, 23);
-    for request in [quorum.add_key(key(5)), quorum.remove_key(key(4))] {
-        assert_eq!(quorum.code(request), Some(ErrorCode::RequestTimedOut));
+    for request in [quorum.add_replica(key(5)), quorum.remove_replica(key(4))] {
+        assert_eq!(quorum.error_code(request), Some(ErrorCode::RequestTimedOut));
     }
     // Two of four voters are not a majority, although they would be a majority of the old three.
     quorum.fetch(key(1), 23);
@@ -23,9 +23,9 @@ fn a_new_leader_inherits_an_uncommitted_change() {
     assert!(!quorum.is_pending());
 
     quorum.catch_up(key(5));
-    let request = quorum.add_key(key(5));
-    let _ = quorum.probed(SUPPORTED);
-    assert_eq!(quorum.code(request), None);
+    let request = quorum.add_replica(key(5));
+    let _ = quorum.complete_probe(SUPPORTED);
+    assert_eq!(quorum.error_code(request), None);
     assert_eq!(quorum.voter_ids(), [1, 2, 3, 4, 5]);
     assert_eq!(quorum.log.voters_offset(), Some(23));
 }
@@ -37,7 +37,7 @@ fn an_inherited_change_can_be_reverted() {
     for id in [1, 4] {
         quorum.fetch(key(id), 23);
     }
-    quorum.remove_key(key(4));
+    quorum.remove_replica(key(4));
     assert_eq!((quorum.log.voters_offset(), quorum.voter_ids()), (Some(23), vec![1, 2, 3]));
 }
 
@@ -45,9 +45,9 @@ fn an_inherited_change_can_be_reverted() {
 fn a_new_epoch_starts_with_no_change_in_progress() {
     let mut quorum = Quorum::caught_up([1, 2]);
     quorum.catch_up(key(3));
-    let request = quorum.add_key(key(3));
+    let request = quorum.add_replica(key(3));
     quorum.resign();
-    assert_eq!(quorum.code(request), Some(ErrorCode::NotLeaderOrFollower));
+    assert_eq!(quorum.error_code(request), Some(ErrorCode::NotLeaderOrFollower));
     let next = Quorum::elected(voter(1), quorum.log.clone());
     assert_eq!(next.leader.voter_states().len(), 2);
     assert_eq!(next.leader.observer_states().len(), 0);

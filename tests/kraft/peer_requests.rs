@@ -1,9 +1,9 @@
 //! When a replica sends a request to which peer, and which responses it accepts. In `observer`, the
 //! request timeout is 30 s and the retry backoff is 100 ms.
 
-use crate::following::next_fetch;
+use crate::follower::next_fetch;
 use crate::host::{Host, config, empty_fetch_response, header, node, static_storage, storage};
-use crate::peers::{fetched, led_by, not_leader, start_with};
+use crate::peers::{fetch_response, led_by, not_leader, start_with};
 use crate::random::ZeroRandom;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::ReplicaRole::Follower;
@@ -26,7 +26,7 @@ fn unattached(bootstrap: i32) -> Host {
     observer(bootstrap, ElectionState::with_unknown_leader(5, []))
 }
 
-fn broken() -> Response {
+fn connection_failure() -> Response {
     Response::Failed(ErrorCode::BrokerNotAvailable)
 }
 
@@ -54,11 +54,11 @@ fn bootstrap_servers_are_tried_in_turn_each_after_its_backoff() {
     let (first, to) = only_request(&mut host);
     assert_eq!(to, -2);
     assert_idle_for(&mut host, 30_000);
-    host.respond(first, broken());
+    host.respond(first, connection_failure());
     let (second, to) = only_request(&mut host);
     assert_eq!(to, -3);
     host.advance(99);
-    host.respond(second, broken());
+    host.respond(second, connection_failure());
     assert_idle_for(&mut host, 1);
     host.now = host.now.saturating_add(1);
     assert_eq!(only_request(&mut host).1, -2);
@@ -81,21 +81,21 @@ fn a_request_times_out_after_30_s_and_its_late_response_is_ignored() {
 }
 
 #[test]
-fn a_response_counts_once() {
+fn a_duplicate_response_is_ignored() {
     let mut host = unattached(1);
     let (first, _) = only_request(&mut host);
-    host.respond(first, broken());
+    host.respond(first, connection_failure());
     host.respond(first, not_leader(Some(3), 6));
     assert_eq!(host.leader_id(), None);
     assert_idle_for(&mut host, 100);
-    host.respond(first, broken());
+    host.respond(first, connection_failure());
     host.now = host.now.saturating_add(100);
-    assert_eq!(only_request(&mut host).1, -2, "the rest was not made longer");
+    assert_eq!(only_request(&mut host).1, -2, "the backoff was not extended");
 }
 
 #[test]
 fn no_bootstrap_server_is_tried_during_a_fetch_from_the_leader() {
-    let election = ElectionState::with_elected_leader(5, 2, None, []).expect("an id");
+    let election = ElectionState::with_elected_leader(5, 2, None, []).expect("valid id");
     let mut host = observer(1, election);
     let (first, to) = only_request(&mut host);
     assert_eq!(to, 2);
@@ -105,23 +105,23 @@ fn no_bootstrap_server_is_tried_during_a_fetch_from_the_leader() {
     // again.
     let (second, to) = only_request(&mut host);
     assert_eq!(to, -2);
-    host.respond(first, fetched(2, 5, empty_fetch_response(Some(9))));
-    assert_eq!(host.replica.log().high_watermark(), 0, "it comes too late");
-    host.respond(second, broken());
+    host.respond(first, fetch_response(2, 5, empty_fetch_response(Some(9))));
+    assert_eq!(host.replica.log().high_watermark(), 0, "the late response is ignored");
+    host.respond(second, connection_failure());
     let (third, to) = only_request(&mut host);
-    assert_eq!(to, 2, "nothing rests it");
-    host.respond(third, fetched(2, 5, empty_fetch_response(Some(9))));
+    assert_eq!(to, 2, "the leader's connection has no backoff");
+    host.respond(third, fetch_response(2, 5, empty_fetch_response(Some(9))));
     assert_eq!(host.replica.log().high_watermark(), 9);
 }
 
 #[test]
 fn a_successful_response_allows_the_next_request_at_once() {
-    let election = ElectionState::with_elected_leader(5, 2, None, []).expect("an id");
+    let election = ElectionState::with_elected_leader(5, 2, None, []).expect("valid id");
     let mut host = observer(1, election);
     for known in 1..=9 {
         let (correlation, to) = only_request(&mut host);
         assert_eq!(to, 2);
-        host.respond(correlation, fetched(2, 5, empty_fetch_response(Some(known))));
+        host.respond(correlation, fetch_response(2, 5, empty_fetch_response(Some(known))));
         assert_eq!(host.replica.next_deadline(), Some(host.now));
     }
 }
@@ -153,7 +153,7 @@ fn an_observer_alternates_between_its_leader_and_a_bootstrap_server() {
         requested.push(to.id);
         correlations.push(correlation);
         host.advance(499);
-        assert_eq!(host.sent(), [], "one is on its way");
+        assert_eq!(host.sent(), [], "a fetch is in flight");
         host.now = host.now.saturating_add(1);
     }
     assert_eq!(requested, [2, -2, 2, -2]);
@@ -170,7 +170,7 @@ fn an_observer_that_finds_its_leader_again_fetches_from_it_regardless_of_its_tim
     host.respond(correlation, Response::Failed(ErrorCode::BrokerNotAvailable));
     host.advance(10_000);
     let (correlation, to, _) = host.only_sent();
-    assert_eq!(to, node(2), "its connection has rested");
+    assert_eq!(to, node(2), "the backoff has expired");
     host.respond(correlation, Response::Failed(ErrorCode::BrokerNotAvailable));
     let (correlation, to, ..) = next_fetch(&mut host);
     assert_eq!(to.id, -2);
@@ -186,7 +186,7 @@ fn an_observer_that_waits_for_a_response_does_not_spin() {
     for mut host in [start_with(unknown, &[2, 3]), start_with(led_by(2), &[2, 3])] {
         for _ in 0..20 {
             host.tick();
-            let due = host.replica.next_deadline().expect("the request has an end");
+            let due = host.replica.next_deadline().expect("the request timeout is set");
             assert!(due > host.now);
             // The election and fetch timeouts of 1000 and 2000 ms are no reason to wake.
             assert_eq!(due.millis_since(host.now) % 2_000, 0);
@@ -216,7 +216,7 @@ fn a_replica_that_loses_its_leader_does_not_wait_for_its_response() {
     let mut host = Host::follower();
     let (_, to, ..) = next_fetch(&mut host);
     assert_eq!(to, node(2));
-    assert!(host.grants(3, 6, (10, 4), false));
+    assert!(host.grants_vote(3, 6, (10, 4), false));
     let (_, to, ..) = next_fetch(&mut host);
     assert_eq!(to.id, -2);
 }
@@ -244,7 +244,7 @@ fn a_replica_that_cannot_reach_its_leader_keeps_fetching_from_others() {
         for _ in 0..20 {
             let (correlation, to, request) = host.only_sent();
             assert!(to.id < 0 && matches!(request, Request::Fetch(_)), "{to:?}: {request:?}");
-            host.respond(correlation, fetched(2, 6, empty_fetch_response(None)));
+            host.respond(correlation, fetch_response(2, 6, empty_fetch_response(None)));
             host.advance(500);
         }
     }

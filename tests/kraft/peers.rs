@@ -23,12 +23,12 @@ pub(crate) fn peer_response<T>(
 }
 
 /// The response of a voter that knows of no leader.
-pub(crate) fn voted(granted: bool, epoch: i32) -> Response {
+pub(crate) fn vote_response(granted: bool, epoch: i32) -> Response {
     Response::Vote(peer_response(ErrorCode::None, None, epoch, granted))
 }
 
 /// The response of a leader to a fetch.
-pub(crate) fn fetched(leader_id: i32, epoch: i32, body: FetchedRecords<Vec<LogBatch>>) -> Response {
+pub(crate) fn fetch_response(leader_id: i32, epoch: i32, body: FetchedRecords<Vec<LogBatch>>) -> Response {
     Response::Fetch(peer_response(ErrorCode::None, Some(leader_id), epoch, body))
 }
 
@@ -122,13 +122,13 @@ impl Host {
         self.effects.clear();
         self.handle_vote_request(request);
         match self.reply() {
-            Reply::Vote(response) => response.partition.clone().expect("it is about the partition"),
+            Reply::Vote(response) => response.partition.clone().expect("has a partition"),
             reply => panic!("{reply:?}"),
         }
     }
 
     /// Sends a vote request from replica `id`. Returns whether the vote is granted.
-    pub(crate) fn grants(
+    pub(crate) fn grants_vote(
         &mut self,
         id: i32,
         epoch: i32,
@@ -170,7 +170,7 @@ impl Host {
         });
         let responses: Vec<_> = responses.collect();
         let [response] = responses[..] else { panic!("{responses:?}") };
-        response.partition.clone().expect("it is about the partition")
+        response.partition.clone().expect("has a partition")
     }
 
     /// Replica `leader_id` sends `EndQuorumEpoch` with these preferred successors.
@@ -192,19 +192,19 @@ impl Host {
         self.execute_effects();
         match self.reply() {
             Reply::EndQuorumEpoch(response) => {
-                response.partition.clone().expect("it is about the partition")
+                response.partition.clone().expect("has a partition")
             }
             reply => panic!("{reply:?}"),
         }
     }
 
     /// A peer fetches from a batch boundary. Returns the immediate responses.
-    pub(crate) fn serve(&mut self, request: &FetchRecordsRequest) -> Vec<Reply> {
-        self.serve_within(request, request.log_end.offset)
+    pub(crate) fn serve_fetch(&mut self, request: &FetchRecordsRequest) -> Vec<Reply> {
+        self.serve_fetch_in_batch(request, request.log_end.offset)
     }
 
-    /// Like [`serve`](Self::serve), but the batch that contains the fetch offset starts at `base`.
-    pub(crate) fn serve_within(&mut self, request: &FetchRecordsRequest, base: i64) -> Vec<Reply> {
+    /// Like [`serve_fetch`](Self::serve_fetch), but the batch that contains the fetch offset starts at `base`.
+    pub(crate) fn serve_fetch_in_batch(&mut self, request: &FetchRecordsRequest, base: i64) -> Vec<Reply> {
         self.effects.clear();
         let id = self.request_id();
         let (random, now) = (&mut ZeroRandom, self.now);
@@ -226,7 +226,7 @@ impl Host {
             let epoch = self.role_and_epoch().1;
             for (correlation, to, _) in self.sent() {
                 if self.role_and_epoch().0 == role && voters.contains(&to.id) {
-                    self.respond(correlation, voted(true, epoch));
+                    self.respond(correlation, vote_response(true, epoch));
                 }
             }
         }
@@ -249,7 +249,7 @@ impl Host {
         self.tick();
         let (correlation, to, _) = self.only_sent();
         assert_eq!(to.id, leader_id);
-        self.respond(correlation, fetched(leader_id, epoch, body));
+        self.respond(correlation, fetch_response(leader_id, epoch, body));
     }
 }
 
@@ -260,10 +260,10 @@ pub(crate) fn start_with(election: ElectionState, voters: &[i32]) -> Host {
 
 /// The election state of a replica whose leader in epoch 5 is `leader_id`.
 pub(crate) fn led_by(leader_id: i32) -> ElectionState {
-    ElectionState::with_elected_leader(5, leader_id, None, []).expect("an id")
+    ElectionState::with_elected_leader(5, leader_id, None, []).expect("valid id")
 }
 
 /// The election state of a replica that has voted for `id` in epoch 5.
 pub(crate) fn voted_for(id: i32) -> ElectionState {
-    ElectionState::with_voted_candidate(5, key(id), []).expect("an id")
+    ElectionState::with_voted_candidate(5, key(id), []).expect("valid id")
 }

@@ -29,11 +29,11 @@ pub(crate) fn listener() -> ListenerName {
 
 /// The key of a replica on its first disk.
 pub(crate) fn key(id: i32) -> ReplicaKey {
-    on_disk(id, 1)
+    key_on_disk(id, 1)
 }
 
 /// The key of a replica on its `disk`th disk.
-pub(crate) fn on_disk(id: i32, disk: u32) -> ReplicaKey {
+pub(crate) fn key_on_disk(id: i32, disk: u32) -> ReplicaKey {
     ReplicaKey::from_wire(id, (u128::from(disk) << 64) + u128::try_from(id).unwrap())
 }
 
@@ -70,14 +70,14 @@ pub(crate) struct Probe {
 
 /// A control batch that is queued for the log.
 #[derive(Clone, Debug)]
-pub(crate) struct Queued {
+pub(crate) struct QueuedBatch {
     pub(crate) base_offset: i64,
     pub(crate) records: Vec<ControlRecord>,
 }
 
 /// The response to a request.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Answer {
+pub(crate) struct ChangeResponse {
     pub(crate) result: Result<(), ChangeError>,
     pub(crate) leader: Option<CurrentLeader>,
 }
@@ -92,11 +92,11 @@ pub(crate) struct Quorum {
     pub(crate) end: i64,
     /// The offset of the next record to be queued.
     next_offset: i64,
-    pub(crate) queued: Vec<Queued>,
+    pub(crate) queued: Vec<QueuedBatch>,
     pub(crate) probes: Vec<Probe>,
     /// Whether queued batches stay queued until [`append`](Self::append) is called.
     pub(crate) defers_appends: bool,
-    responses: BTreeMap<u64, Answer>,
+    responses: BTreeMap<u64, ChangeResponse>,
     requests: u64,
 }
 
@@ -108,7 +108,7 @@ impl Quorum {
     }
 
     /// A leader at `kraft.version` 0 with static voters. Its epoch starts at offset 0.
-    pub(crate) fn of_static(ids: impl IntoIterator<Item = i32>) -> Self {
+    pub(crate) fn with_static_voters(ids: impl IntoIterator<Item = i32>) -> Self {
         let mut log = ControlLog::new(static_voters(ids));
         log.next_read(None, 0, 0);
         Self::elected(voter(LEADER), log)
@@ -158,7 +158,7 @@ impl Quorum {
 
     /// Like [`with_static_voters`](Self::with_static_voters), but all voters have caught up.
     pub(crate) fn static_caught_up(ids: impl IntoIterator<Item = i32>) -> Self {
-        let mut quorum = Self::of_static(ids);
+        let mut quorum = Self::with_static_voters(ids);
         quorum.catch_up_all();
         quorum
     }
@@ -186,11 +186,11 @@ impl Quorum {
         let request = self.new_request();
         let log = LogVoters::from(&self.log);
         self.changes.add_voter(request, add, &self.leader, log, self.now);
-        self.run();
+        self.execute_effects_and_append();
         request
     }
 
-    pub(crate) fn add_key(&mut self, replica: ReplicaKey) -> RequestId {
+    pub(crate) fn add_replica(&mut self, replica: ReplicaKey) -> RequestId {
         self.add(&add_voter(replica))
     }
 
@@ -198,11 +198,11 @@ impl Quorum {
         let request = self.new_request();
         let log = LogVoters::from(&self.log);
         self.changes.remove_voter(request, remove, &self.leader, log, self.now);
-        self.run();
+        self.execute_effects_and_append();
         request
     }
 
-    pub(crate) fn remove_key(&mut self, replica: ReplicaKey) -> RequestId {
+    pub(crate) fn remove_replica(&mut self, replica: ReplicaKey) -> RequestId {
         self.remove(&RemoveVoter { cluster_id: Some(CLUSTER), voter: replica })
     }
 
@@ -210,21 +210,21 @@ impl Quorum {
         let request = self.new_request();
         let log = LogVoters::from(&self.log);
         self.changes.update_voter(request, update, &self.leader, log, self.now);
-        self.run();
+        self.execute_effects_and_append();
         request
     }
 
     /// Completes the pending probe with this result.
-    pub(crate) fn probed(&mut self, outcome: ProbeOutcome) -> Connection {
-        let probe = self.probes.pop().expect("a probe is open");
-        self.probed_late(probe.id, outcome)
+    pub(crate) fn complete_probe(&mut self, outcome: ProbeOutcome) -> Connection {
+        let probe = self.probes.pop().expect("a probe is pending");
+        self.complete_probe_with_id(probe.id, outcome)
     }
 
     /// Completes the probe `id`, which may belong to a change that has ended.
-    pub(crate) fn probed_late(&mut self, id: ProbeId, outcome: ProbeOutcome) -> Connection {
+    pub(crate) fn complete_probe_with_id(&mut self, id: ProbeId, outcome: ProbeOutcome) -> Connection {
         let log = LogVoters::from(&self.log);
         let connection = self.changes.probed(id, outcome, &mut self.leader, log, self.now);
-        self.run();
+        self.execute_effects_and_append();
         connection
     }
 
@@ -232,7 +232,7 @@ impl Quorum {
     pub(crate) fn advance(&mut self, ms: i64) {
         self.now = self.now.saturating_add(ms);
         self.changes.handle_timeout(&self.leader, self.now);
-        self.run();
+        self.execute_effects_and_append();
     }
 
     /// The leader resigns.
@@ -243,7 +243,7 @@ impl Quorum {
     }
 
     /// Executes all effects, including the append.
-    fn run(&mut self) {
+    fn execute_effects_and_append(&mut self) {
         self.execute_effects();
         if !self.defers_appends {
             self.append();
@@ -262,7 +262,7 @@ impl Quorum {
                     self.changes.appended(id, self.next_offset - 1, &self.leader);
                 }
                 ChangeEffect::Answer { request, result, leader } => {
-                    let before = self.responses.insert(request.0, Answer { result, leader });
+                    let before = self.responses.insert(request.0, ChangeResponse { result, leader });
                     assert_eq!(before, None, "{request:?} had a response before");
                 }
                 other => panic!("{other:?}"),
@@ -271,7 +271,7 @@ impl Quorum {
     }
 
     fn queue(&mut self, records: Vec<ControlRecord>) {
-        let queued = Queued { base_offset: self.next_offset, records };
+        let queued = QueuedBatch { base_offset: self.next_offset, records };
         self.next_offset += i64::try_from(queued.records.len()).unwrap();
         self.queued.push(queued);
     }
@@ -308,12 +308,12 @@ impl Quorum {
     }
 
     /// The error code of a request's response; `None` if there is no response yet.
-    pub(crate) fn code(&self, request: RequestId) -> Option<ErrorCode> {
+    pub(crate) fn error_code(&self, request: RequestId) -> Option<ErrorCode> {
         let response = self.responses.get(&request.0)?;
         Some(response.result.as_ref().err().map_or(ErrorCode::None, ChangeError::code))
     }
 
-    pub(crate) fn response_to(&self, request: RequestId) -> &Answer {
+    pub(crate) fn response_to(&self, request: RequestId) -> &ChangeResponse {
         &self.responses[&request.0]
     }
 

@@ -44,8 +44,8 @@ fn a_snapshot_has_voters_only_from_kraft_version_1() {
         voters,
     };
     let mut out = vec![7];
-    let refused = header(KRaftVersion::V0, Some(voters([1])));
-    let result = encode_snapshot_header(&refused, 0, now, &mut out);
+    let rejected = header(KRaftVersion::V0, Some(voters([1])));
+    let result = encode_snapshot_header(&rejected, 0, now, &mut out);
     assert_eq!((result, out.as_slice()), (Err(EncodeError::VotersAtLevelZero), [7].as_slice()));
     let mut next = |header| encode_snapshot_header(&header, 0, now, &mut out);
     assert_eq!(next(header(KRaftVersion::V0, None)), Ok(1));
@@ -60,16 +60,16 @@ fn a_snapshot_starts_with_its_header() {
     assert_eq!(open(&footer_first), Err(MetadataSnapshotError::NoHeader));
     let header =
         ControlRecord::SnapshotHeader { last_contained_log_timestamp: Timestamp::from_millis(1) };
-    let mut damaged = batch(0, 0, 1, &[header]);
-    *damaged.last_mut().unwrap() ^= 1;
+    let mut corrupted = batch(0, 0, 1, &[header]);
+    *corrupted.last_mut().unwrap() ^= 1;
     assert!(matches!(
-        open(&damaged),
+        open(&corrupted),
         Err(MetadataSnapshotError::Batch(error @ BatchError::Checksum { .. })) if error.is_corrupt()
     ));
 }
 
 #[test]
-fn every_prefix_of_a_value_is_refused() {
+fn every_truncated_value_is_rejected() {
     let mut value = Vec::new();
     voters(1..5).encode(&mut value).unwrap();
     for end in 0..value.len() {
@@ -98,7 +98,7 @@ fn every_prefix_of_a_value_is_refused() {
 
 // Kafka allocates an array for the declared length before it checks the remaining bytes.
 #[test]
-fn a_huge_count_takes_no_memory() {
+fn a_huge_array_length_causes_no_large_allocation() {
     // Counts of 2147483646: voters, endpoints of the first voter, and voters of a leader change.
     let counts = bytes("0000ffffffff07");
     let mut endpoints = bytes("000002");
@@ -106,25 +106,25 @@ fn a_huge_count_takes_no_memory() {
     endpoints.extend(bytes("ffffffff0700000000"));
     let leader = bytes("000000000001ffffffff0700");
     let measured = allocation_counter::measure(|| {
-        let refused = VotersRecord::decode(&mut counts.as_slice()).map(|_| ());
+        let rejected = VotersRecord::decode(&mut counts.as_slice()).map(|_| ());
         assert_eq!(
-            refused,
+            rejected,
             Err(RecordError::Count { field: "voters", count: 2_147_483_646, remaining: 0 })
         );
-        let refused = VotersRecord::decode(&mut endpoints.as_slice()).map(|_| ());
-        assert!(matches!(refused, Err(RecordError::Count { field: "endpoints", .. })));
-        let refused = LeaderChangeMessage::decode(0, &mut leader.as_slice()).map(|_| ());
-        assert!(matches!(refused, Err(RecordError::Count { field: "voters", .. })));
+        let rejected = VotersRecord::decode(&mut endpoints.as_slice()).map(|_| ());
+        assert!(matches!(rejected, Err(RecordError::Count { field: "endpoints", .. })));
+        let rejected = LeaderChangeMessage::decode(0, &mut leader.as_slice()).map(|_| ());
+        assert!(matches!(rejected, Err(RecordError::Count { field: "voters", .. })));
     });
     assert_eq!(measured.bytes_total, 0);
 
     // A batch that claims 2147483647 records, with a recomputed checksum.
-    let mut claims = batch(0, 1, 1, &[leader_change()]);
-    claims[57..61].copy_from_slice(&i32::MAX.to_be_bytes());
-    let checksum = crc32c::crc32c(&claims[21..]);
-    claims[17..21].copy_from_slice(&checksum.to_be_bytes());
+    let mut oversized = batch(0, 1, 1, &[leader_change()]);
+    oversized[57..61].copy_from_slice(&i32::MAX.to_be_bytes());
+    let checksum = crc32c::crc32c(&oversized[21..]);
+    oversized[17..21].copy_from_slice(&checksum.to_be_bytes());
     let measured = allocation_counter::measure(|| {
-        let error = MetadataBatches::new(&claims).next().unwrap().unwrap_err();
+        let error = MetadataBatches::new(&oversized).next().unwrap().unwrap_err();
         assert!(matches!(error, BatchError::Record(RecordError::Truncated { .. })), "{error}");
         assert!(!error.is_corrupt());
     });
@@ -144,7 +144,7 @@ fn reading_voters_copies_nothing() {
 }
 
 #[test]
-fn voters_that_are_read_share_the_names_of_their_listeners() {
+fn decoded_voters_share_their_listener_names() {
     let mut value = Vec::new();
     voters(1..9).encode(&mut value).unwrap();
     let read = VotersRecord::decode(&mut value.as_slice()).unwrap().to_voter_set().unwrap();
@@ -159,8 +159,8 @@ fn strings_are_bounded_and_utf_8() {
     let long = "h".repeat(32_768);
     let record = |host: &str| VoterSet::from_addresses(&ListenerName::new("C"), [(1, host, 1)]);
     let mut out = vec![7];
-    let refused = record(&long).encode(&mut out);
-    assert_eq!(refused, Err(EncodeError::StringTooLong { length: 32_768 }));
+    let rejected = record(&long).encode(&mut out);
+    assert_eq!(rejected, Err(EncodeError::StringTooLong { length: 32_768 }));
     assert_eq!(out, [7]);
     let longest = record(&long[1..]);
     let mut out = Vec::new();
@@ -183,7 +183,7 @@ fn strings_are_bounded_and_utf_8() {
 // `VoterSet::decode` takes one pass. It must agree with `VotersRecord::decode` followed by
 // `to_voter_set`.
 #[test]
-fn a_voter_set_equals_its_record() {
+fn voter_set_decode_agrees_with_voters_record_decode() {
     let mut written = Vec::new();
     let listener = ListenerName::new("C");
     let voters = VoterSet::from_addresses(&listener, [(1, "h", 0), (2, "i", 0)]);
@@ -191,11 +191,11 @@ fn a_voter_set_equals_its_record() {
     assert_eq!(VoterSet::decode(&mut written.as_slice()), Ok(voters));
     for at in 0..written.len() {
         for byte in [0, 1, 2, 3, 0x7f, 0x80, 0xff] {
-            let mut damaged = written.clone();
-            damaged[at] = byte;
-            let record = VotersRecord::decode(&mut damaged.as_slice()).ok();
+            let mut corrupted = written.clone();
+            corrupted[at] = byte;
+            let record = VotersRecord::decode(&mut corrupted.as_slice()).ok();
             let set = record.and_then(|record| record.to_voter_set().ok());
-            assert_eq!(VoterSet::decode(&mut damaged.as_slice()).ok(), set, "{byte} at {at}");
+            assert_eq!(VoterSet::decode(&mut corrupted.as_slice()).ok(), set, "{byte} at {at}");
         }
     }
 }
@@ -248,7 +248,7 @@ fn the_last_voter_with_a_duplicate_id_wins() {
 }
 
 #[test]
-fn a_batch_that_cannot_be_written_leaves_nothing() {
+fn a_failed_encode_leaves_the_buffer_unchanged() {
     let mut out = vec![7];
     let now = Timestamp::from_millis(0);
     let two = [leader_change(), leader_change()];

@@ -1,7 +1,7 @@
 //! Voter changes that are rejected up front, and the order of the checks.
 
 use crate::quorum::{
-    CLUSTER, EPOCH, LEADER, Quorum, SUPPORTED, add_voter, key, listener, on_disk, update_voter,
+    CLUSTER, EPOCH, LEADER, Quorum, SUPPORTED, add_voter, key, listener, key_on_disk, update_voter,
     voters,
 };
 use kafka_coordination::ErrorCode;
@@ -22,7 +22,7 @@ const REQUEST_TIMED_OUT: Option<ErrorCode> = Some(ErrorCode::RequestTimedOut);
 
 const INVALID_REQUEST: Option<ErrorCode> = Some(ErrorCode::InvalidRequest);
 
-fn elsewhere() -> Endpoints {
+fn other_listener_only() -> Endpoints {
     Endpoints::new([Endpoint::new("OTHER", "localhost", 9_093)])
 }
 
@@ -33,22 +33,22 @@ fn remove(cluster_id: Option<&str>) -> RemoveVoter<'_> {
 #[test]
 fn a_cluster_id_must_match_or_be_null() {
     let inconsistent = Some(ErrorCode::InconsistentClusterId);
-    for (cluster_id, refused) in
+    for (cluster_id, is_rejected) in
         [(None, false), (Some(CLUSTER), false), (Some(""), true), (Some("other"), true)]
     {
         let mut quorum = Quorum::caught_up([1, 2, 3]);
         let request = quorum.add(&AddVoter { cluster_id, ..add_voter(key(4)) });
-        assert_eq!(quorum.code(request), inconsistent.filter(|_| refused), "{cluster_id:?}");
+        assert_eq!(quorum.error_code(request), inconsistent.filter(|_| is_rejected), "{cluster_id:?}");
 
         let mut quorum = Quorum::caught_up([1, 2, 3]);
         let request = quorum.remove(&remove(cluster_id));
-        assert_eq!(quorum.code(request), inconsistent.filter(|_| refused), "{cluster_id:?}");
-        assert_eq!(quorum.voter_ids().len(), if refused { 3 } else { 2 });
+        assert_eq!(quorum.error_code(request), inconsistent.filter(|_| is_rejected), "{cluster_id:?}");
+        assert_eq!(quorum.voter_ids().len(), if is_rejected { 3 } else { 2 });
 
         let mut quorum = Quorum::caught_up([1, 2, 3]);
         let request = quorum.update(&UpdateVoter { cluster_id, ..update_voter(key(2)) });
-        assert_eq!(quorum.code(request), inconsistent.filter(|_| refused), "{cluster_id:?}");
-        if refused {
+        assert_eq!(quorum.error_code(request), inconsistent.filter(|_| is_rejected), "{cluster_id:?}");
+        if is_rejected {
             let leader = quorum.response_to(request).leader.clone().unwrap();
             assert_eq!((leader.id, leader.epoch), (LEADER, EPOCH));
             assert_eq!(leader.endpoint.unwrap().port, 9_001);
@@ -57,7 +57,7 @@ fn a_cluster_id_must_match_or_be_null() {
 }
 
 #[test]
-fn a_replica_that_does_not_lead_changes_nothing() {
+fn a_non_leader_rejects_voter_changes() {
     let default_listener = listener();
     let receiver = |role| Receiver {
         cluster_id: CLUSTER,
@@ -73,8 +73,8 @@ fn a_replica_that_does_not_lead_changes_nothing() {
         let add = admit_add(&add_voter(key(3)), &receiver).map(|_| ());
         let remove = admit_remove(&remove(None), &receiver);
         let update = admit_update(&update_voter(key(2)), &receiver).map(|_| ());
-        for refused in [add, remove, update] {
-            assert_eq!(refused.map_err(|error| error.code()), Err(code));
+        for result in [add, remove, update] {
+            assert_eq!(result.map_err(|error| error.code()), Err(code));
         }
     }
     // An update's epoch is checked before the receiver's role, and the cluster id before both.
@@ -94,9 +94,9 @@ fn a_leader_that_shuts_down_rejects_voter_changes() {
     let mut quorum = Quorum::caught_up([1, 2]);
     quorum.changes.shut_down();
     for request in
-        [quorum.add_key(key(3)), quorum.remove_key(key(2)), quorum.update(&update_voter(key(2)))]
+        [quorum.add_replica(key(3)), quorum.remove_replica(key(2)), quorum.update(&update_voter(key(2)))]
     {
-        assert_eq!(quorum.code(request), Some(ErrorCode::BrokerNotAvailable));
+        assert_eq!(quorum.error_code(request), Some(ErrorCode::BrokerNotAvailable));
     }
 }
 
@@ -109,13 +109,13 @@ fn an_update_must_have_the_current_leader_epoch() {
         (EPOCH + 1, ErrorCode::UnknownLeaderEpoch),
     ] {
         let request = quorum.update(&UpdateVoter { leader_epoch, ..update_voter(key(2)) });
-        assert_eq!(quorum.code(request), Some(code));
+        assert_eq!(quorum.error_code(request), Some(code));
     }
 }
 
 #[test]
-fn a_voter_has_an_id_and_a_directory() {
-    for voter in [ReplicaKey::without_directory(3), on_disk(3, 1), ReplicaKey::from_wire(-1, 7)] {
+fn a_voter_key_needs_a_valid_id_and_a_directory_id() {
+    for voter in [ReplicaKey::without_directory(3), key_on_disk(3, 1), ReplicaKey::from_wire(-1, 7)] {
         let is_valid = voter == key(3);
         let mut quorum = Quorum::caught_up([1, 2, 3]);
         let endpoints = crate::quorum::endpoints(3);
@@ -127,19 +127,19 @@ fn a_voter_has_an_id_and_a_directory() {
             quorum.update(&update),
         ];
         for request in requests {
-            assert_eq!(quorum.code(request) == INVALID_REQUEST, !is_valid, "{voter}");
+            assert_eq!(quorum.error_code(request) == INVALID_REQUEST, !is_valid, "{voter}");
         }
     }
 }
 
 #[test]
-fn a_voter_has_the_listener_of_the_quorum() {
+fn a_voter_needs_an_endpoint_for_the_default_listener() {
     let mut quorum = Quorum::caught_up([1, 2]);
-    let request = quorum.add(&AddVoter { endpoints: elsewhere(), ..add_voter(key(3)) });
-    assert_eq!(quorum.code(request), INVALID_REQUEST);
-    for endpoints in [elsewhere(), Endpoints::empty()] {
+    let request = quorum.add(&AddVoter { endpoints: other_listener_only(), ..add_voter(key(3)) });
+    assert_eq!(quorum.error_code(request), INVALID_REQUEST);
+    for endpoints in [other_listener_only(), Endpoints::empty()] {
         let request = quorum.update(&UpdateVoter { endpoints, ..update_voter(key(2)) });
-        assert_eq!(quorum.code(request), INVALID_REQUEST);
+        assert_eq!(quorum.error_code(request), INVALID_REQUEST);
     }
 }
 
@@ -149,7 +149,7 @@ fn an_update_must_have_a_valid_kraft_version_range() {
     for (min_version, max_version) in [(-1, 1), (0, -1), (1, 0)] {
         let update = UpdateVoter { min_version, max_version, ..update_voter(key(2)) };
         let request = quorum.update(&update);
-        assert_eq!(quorum.code(request), INVALID_REQUEST);
+        assert_eq!(quorum.error_code(request), INVALID_REQUEST);
         assert!(quorum.probes.is_empty());
     }
 }
@@ -159,9 +159,9 @@ fn a_leader_rejects_voter_changes_until_it_has_committed_its_epoch() {
     let mut quorum = Quorum::new([1, 2]);
     quorum.catch_up(key(3));
     for request in
-        [quorum.add_key(key(3)), quorum.remove_key(key(2)), quorum.update(&update_voter(key(2)))]
+        [quorum.add_replica(key(3)), quorum.remove_replica(key(2)), quorum.update(&update_voter(key(2)))]
     {
-        assert_eq!(quorum.code(request), REQUEST_TIMED_OUT);
+        assert_eq!(quorum.error_code(request), REQUEST_TIMED_OUT);
         assert_eq!(quorum.response_to(request).result, Err(ChangeError::HighWatermarkUnknown));
     }
 }
@@ -170,27 +170,27 @@ fn a_leader_rejects_voter_changes_until_it_has_committed_its_epoch() {
 fn at_kraft_version_0_voters_are_neither_added_nor_removed() {
     let mut quorum = Quorum::static_caught_up([1, 2]);
     quorum.catch_up(key(3));
-    for request in [quorum.add_key(key(3)), quorum.remove_key(key(2))] {
-        assert_eq!(quorum.code(request), Some(ErrorCode::UnsupportedVersion));
+    for request in [quorum.add_replica(key(3)), quorum.remove_replica(key(2))] {
+        assert_eq!(quorum.error_code(request), Some(ErrorCode::UnsupportedVersion));
     }
 }
 
 #[test]
 fn two_changes_are_never_in_progress() {
     let mut begin_add = Quorum::caught_up([1, 2, 3]);
-    begin_add.add_key(key(4));
+    begin_add.add_replica(key(4));
     let mut begin_remove = Quorum::caught_up([1, 2, 3]);
-    begin_remove.remove_key(key(2));
+    begin_remove.remove_replica(key(2));
     let mut begin_update = Quorum::caught_up([1, 2, 3]);
     begin_update.update(&update_voter(key(2)));
     for mut quorum in [begin_add, begin_remove, begin_update] {
         for request in [
-            quorum.add_key(key(5)),
-            quorum.remove_key(key(2)),
+            quorum.add_replica(key(5)),
+            quorum.remove_replica(key(2)),
             quorum.update(&update_voter(key(2))),
         ] {
             assert_eq!(quorum.response_to(request).result, Err(ChangeError::ChangePending));
-            assert_eq!(quorum.code(request), REQUEST_TIMED_OUT);
+            assert_eq!(quorum.error_code(request), REQUEST_TIMED_OUT);
         }
         assert!(quorum.is_pending());
     }
@@ -199,31 +199,31 @@ fn two_changes_are_never_in_progress() {
 #[test]
 fn a_voter_is_not_added_twice() {
     let mut quorum = Quorum::caught_up([1, 2]);
-    for voter in [key(2), on_disk(2, 9)] {
+    for voter in [key(2), key_on_disk(2, 9)] {
         quorum.catch_up(voter);
-        let request = quorum.add_key(voter);
-        assert_eq!(quorum.code(request), Some(ErrorCode::DuplicateVoter));
+        let request = quorum.add_replica(voter);
+        assert_eq!(quorum.error_code(request), Some(ErrorCode::DuplicateVoter));
     }
     assert!(quorum.probes.is_empty());
 }
 
 /// The error cases of KAFKA-16537.
 #[test]
-fn only_a_voter_is_removed_and_not_the_last() {
+fn removing_a_non_voter_or_the_last_voter_is_rejected() {
     let not_found = Some(ErrorCode::VoterNotFound);
     let mut quorum = Quorum::caught_up([1, 2]);
-    for voter in [on_disk(2, 9), key(3)] {
-        let request = quorum.remove_key(voter);
-        assert_eq!(quorum.code(request), not_found);
+    for voter in [key_on_disk(2, 9), key(3)] {
+        let request = quorum.remove_replica(voter);
+        assert_eq!(quorum.error_code(request), not_found);
     }
     assert_eq!(quorum.voter_ids(), [1, 2]);
     let mut quorum = Quorum::caught_up([1]);
-    let request = quorum.remove_key(key(1));
-    assert_eq!((quorum.code(request), quorum.voter_ids()), (not_found, vec![1]));
+    let request = quorum.remove_replica(key(1));
+    assert_eq!((quorum.error_code(request), quorum.voter_ids()), (not_found, vec![1]));
 }
 
 #[test]
-fn the_first_error_is_returned() {
+fn voter_change_checks_run_in_a_fixed_order() {
     let set = voters([1]);
     let log = LogVoters { voters: &set, offset: None, kraft_version: KRaftVersion::V0 };
     let mut situation = Situation { pending: PendingChange::Yes, high_watermark: None, log };
@@ -262,11 +262,11 @@ fn the_first_error_is_returned() {
 fn a_rejected_request_does_not_affect_the_change_in_progress() {
     let mut quorum = Quorum::caught_up([1, 2]);
     quorum.catch_up(key(3));
-    let add = quorum.add_key(key(3));
-    quorum.remove_key(key(2));
-    let _ = quorum.probed(SUPPORTED);
+    let add = quorum.add_replica(key(3));
+    quorum.remove_replica(key(2));
+    let _ = quorum.complete_probe(SUPPORTED);
     quorum.catch_up(key(2));
-    assert_eq!(quorum.code(add), Some(ErrorCode::None));
+    assert_eq!(quorum.error_code(add), Some(ErrorCode::None));
     assert_eq!(quorum.voter_ids(), [1, 2, 3]);
 }
 
@@ -286,17 +286,17 @@ fn an_endpoint_that_does_not_fit_into_a_voters_record_is_rejected() {
         let mut quorum = Quorum::caught_up([1, 2, 3]);
         let request =
             quorum.add(&AddVoter { endpoints: with_endpoint(add.endpoints.clone()), ..add });
-        assert_eq!(quorum.code(request), INVALID_REQUEST.filter(|_| is_rejected));
+        assert_eq!(quorum.error_code(request), INVALID_REQUEST.filter(|_| is_rejected));
 
         let mut quorum = Quorum::caught_up([1, 2, 3]);
         let request = quorum
             .update(&UpdateVoter { endpoints: with_endpoint(update.endpoints.clone()), ..update });
-        assert_eq!(quorum.code(request), INVALID_REQUEST.filter(|_| is_rejected));
+        assert_eq!(quorum.error_code(request), INVALID_REQUEST.filter(|_| is_rejected));
     }
 }
 
 #[test]
-fn a_record_whose_listener_name_cannot_be_encoded_again_is_invalid() {
+fn a_record_whose_upper_cased_listener_name_is_too_long_is_invalid() {
     let name = "\u{390}".repeat(5_462);
     let endpoints = [RecordEndpoint { name: &name, host: "h", port: 1 }].into_iter();
     let voter =

@@ -16,14 +16,14 @@ use kafka_coordination::kraft::{ElectionState, ReplicaEffect, Reply, ResignError
 fn resigned() -> Host {
     let mut host = Host::unattached();
     host.elect(&[2]);
-    host.replica.resign(6, host.now).expect("it leads");
+    host.replica.resign(6, host.now).expect("is the leader");
     host.tick();
     assert_eq!((host.role_and_epoch(), host.leader_id()), ((Resigned, 6), Some(1)));
     host
 }
 
 /// Whether the shutdown was graceful; `None` if it has not completed.
-fn completed(host: &Host) -> Option<bool> {
+fn shutdown_result(host: &Host) -> Option<bool> {
     host.effects.iter().find_map(|effect| match effect {
         ReplicaEffect::ShutdownCompleted { is_graceful } => Some(*is_graceful),
         _ => None,
@@ -45,19 +45,19 @@ fn sent_end_quorum_epochs(host: &Host) -> Vec<(i32, Vec<i32>)> {
 
 /// KAFKA-10677, testResignWillCompleteFetchPurgatory.
 #[test]
-fn a_delayed_fetch_fails_while_the_leader_is_still_named() {
+fn resigning_fails_a_delayed_fetch_with_the_resigned_leaders_id() {
     let mut host = Host::leader();
-    host.serve(&fetch_request(2, (13, 6), 6));
+    host.serve_fetch(&fetch_request(2, (13, 6), 6));
     let waiting = FetchRecordsRequest {
         high_watermark: KnownHighWatermark::At(13),
         ..fetch_request(2, (13, 6), 6)
     };
-    assert_eq!(host.serve(&waiting), []);
-    host.replica.resign(6, host.now).expect("it leads");
+    assert_eq!(host.serve_fetch(&waiting), []);
+    host.replica.resign(6, host.now).expect("is the leader");
     host.tick();
     assert_eq!(host.role_and_epoch(), (Resigned, 6));
     let Reply::Fetch(response) = host.reply() else { panic!("{:?}", host.effects) };
-    let partition = response.partition.as_ref().expect("it is about the partition");
+    let partition = response.partition.as_ref().expect("has a partition");
     assert_eq!(partition.error, ErrorCode::NotLeaderOrFollower);
     assert_eq!((partition.leader_id, partition.epoch), (Some(1), 6));
     assert_eq!(partition.body.high_watermark, None);
@@ -71,21 +71,21 @@ fn end_quorum_epoch_is_sent_to_every_voter_until_it_responds() {
     let unknown = ElectionState::with_unknown_leader(5, []);
     let mut host = Host::start(config, storage(&[1, 2, 3], &[(9, 4)], unknown));
     host.elect(&[2]);
-    host.replica.resign(6, host.now).expect("it leads");
+    host.replica.resign(6, host.now).expect("is the leader");
     host.tick();
     host.effects.clear();
     host.tick();
-    let reported = host.sent();
-    assert_eq!(reported.iter().map(|(_, to, _)| to.id).collect::<Vec<_>>(), [2, 3]);
+    let sent = host.sent();
+    assert_eq!(sent.iter().map(|(_, to, _)| to.id).collect::<Vec<_>>(), [2, 3]);
     let acknowledgement =
         || Response::EndQuorumEpoch(peer_response(ErrorCode::None, Some(1), 6, ()));
-    host.respond(reported[0].0, acknowledgement());
+    host.respond(sent[0].0, acknowledgement());
     host.advance(299);
     assert_eq!(host.sent(), []);
     host.advance(1);
-    let (again, to, _) = host.only_sent();
+    let (retry, to, _) = host.only_sent();
     assert_eq!(to.id, 3);
-    host.respond(again, acknowledgement());
+    host.respond(retry, acknowledgement());
     host.advance(300);
     assert_eq!(host.sent(), []);
 }
@@ -103,49 +103,49 @@ fn only_the_leader_of_an_epoch_resigns_from_it() {
 
     let mut without_id = config();
     without_id.quorum.local_id = None;
-    let led = ElectionState::with_elected_leader(5, 2, None, []).expect("an id");
+    let led = ElectionState::with_elected_leader(5, 2, None, []).expect("valid id");
     let without_id = Host::start(without_id, storage(&[2, 3], &[(9, 4)], led));
     for mut host in [Host::follower(), Host::unattached(), without_id] {
-        let refused = Err(ResignError::NotLeader { epoch: 5 });
-        assert_eq!(host.replica.resign(5, host.now), refused);
+        let not_leader = Err(ResignError::NotLeader { epoch: 5 });
+        assert_eq!(host.replica.resign(5, host.now), not_leader);
     }
     let mut host = resigned();
-    assert_eq!(host.replica.resign(6, host.now), Ok(()), "it has already");
+    assert_eq!(host.replica.resign(6, host.now), Ok(()), "already resigned");
 }
 
 /// testLeaderGracefulShutdown, testLeaderGracefulShutdownTimeout.
 #[test]
 fn a_leader_that_shuts_down_waits_for_a_new_leader() {
-    let leaving = || {
+    let shutting_down = || {
         let mut host = Host::leader();
         host.replica.shut_down(5_000, host.now);
         host.tick();
-        assert_eq!((host.role_and_epoch(), completed(&host)), ((Resigned, 6), None));
+        assert_eq!((host.role_and_epoch(), shutdown_result(&host)), ((Resigned, 6), None));
         host.effects.clear();
         host.tick();
         assert_eq!(sent_end_quorum_epochs(&host).len(), 2);
         host
     };
-    let mut host = leaving();
-    assert!(host.grants(2, 7, (13, 6), false));
+    let mut host = shutting_down();
+    assert!(host.grants_vote(2, 7, (13, 6), false));
     host.tick();
-    assert_eq!(completed(&host), None);
+    assert_eq!(shutdown_result(&host), None);
     host.begin_quorum_epoch(2, 7);
     host.tick();
-    assert_eq!(completed(&host), Some(true));
+    assert_eq!(shutdown_result(&host), Some(true));
 
-    let mut host = leaving();
+    let mut host = shutting_down();
     host.advance(4_999);
     // It stays in its epoch, and sends `EndQuorumEpoch`.
-    assert_eq!((host.role_and_epoch(), completed(&host)), ((Resigned, 6), None));
+    assert_eq!((host.role_and_epoch(), shutdown_result(&host)), ((Resigned, 6), None));
     host.advance(1);
-    assert_eq!(completed(&host), Some(false));
+    assert_eq!(shutdown_result(&host), Some(false));
 }
 
 /// testFollowerGracefulShutdown, testObserverGracefulShutdown,
 /// testGracefulShutdownSingleMemberQuorum.
 #[test]
-fn a_replica_that_is_not_needed_shuts_down_at_once() {
+fn a_follower_an_observer_and_the_only_voter_shut_down_at_once() {
     let observer = ElectionState::with_unknown_leader(5, []);
     let observer = Host::start(config(), storage(&[2, 3], &[(9, 4)], observer));
     for mut host in [Host::follower(), observer, Host::single_voter_leader()] {
@@ -153,7 +153,7 @@ fn a_replica_that_is_not_needed_shuts_down_at_once() {
         let before = host.role_and_epoch();
         host.replica.shut_down(5_000, host.now);
         host.tick();
-        assert_eq!(completed(&host), Some(true));
+        assert_eq!(shutdown_result(&host), Some(true));
         assert_eq!((host.role_and_epoch(), host.requests()), (before, Vec::new()));
     }
 }
@@ -161,7 +161,7 @@ fn a_replica_that_is_not_needed_shuts_down_at_once() {
 #[test]
 fn a_voter_without_a_leader_shuts_down_on_finding_one_or_on_timeout() {
     for state in [Unattached, Prospective, Candidate] {
-        let leaving = || {
+        let shutting_down = || {
             let mut host = match state {
                 Candidate => start_with(voted_for(1), &[1, 2, 3]),
                 _ => Host::unattached(),
@@ -172,18 +172,18 @@ fn a_voter_without_a_leader_shuts_down_on_finding_one_or_on_timeout() {
             host.replica.shut_down(5_000, host.now);
             host.effects.clear();
             host.advance(4_999);
-            assert_eq!((host.role_and_epoch(), completed(&host)), ((state, 5), None));
+            assert_eq!((host.role_and_epoch(), shutdown_result(&host)), ((state, 5), None));
             host
         };
-        let mut host = leaving();
+        let mut host = shutting_down();
         host.advance(1);
-        assert_eq!(completed(&host), Some(false));
+        assert_eq!(shutdown_result(&host), Some(false));
         assert_eq!(host.replica.next_deadline(), None);
 
-        let mut host = leaving();
+        let mut host = shutting_down();
         host.begin_quorum_epoch(3, 5);
         host.tick();
-        assert_eq!(completed(&host), Some(true));
+        assert_eq!(shutdown_result(&host), Some(true));
     }
 }
 
@@ -191,7 +191,7 @@ fn a_voter_without_a_leader_shuts_down_on_finding_one_or_on_timeout() {
 #[test]
 fn a_removed_leader_resigns_and_becomes_an_observer() {
     let mut host = Host::leader();
-    host.serve(&fetch_request(2, (13, 6), 6));
+    host.serve_fetch(&fetch_request(2, (13, 6), 6));
     let id = host.request_id();
     let request = RemoveVoter { cluster_id: None, voter: key(1) };
     host.replica.handle_remove_voter(id, &request, &mut ZeroRandom, host.now);
@@ -199,10 +199,10 @@ fn a_removed_leader_resigns_and_becomes_an_observer() {
     host.tick();
     assert_eq!((host.role_and_epoch(), host.replica.log().end_offset()), ((Leader, 6), 14));
     assert!(host.replica.is_observer());
-    host.serve(&fetch_request(2, (14, 6), 6));
-    assert_eq!(host.role_and_epoch(), (Leader, 6), "both are needed: it does not count itself");
-    host.serve(&fetch_request(3, (14, 6), 6));
-    assert_eq!(host.replica.next_deadline(), Some(host.now), "there is something to do at once");
+    host.serve_fetch(&fetch_request(2, (14, 6), 6));
+    assert_eq!(host.role_and_epoch(), (Leader, 6), "a removed leader needs both voters");
+    host.serve_fetch(&fetch_request(3, (14, 6), 6));
+    assert_eq!(host.replica.next_deadline(), Some(host.now), "the resignation is due");
     host.tick();
     assert_eq!(host.role_and_epoch(), (Resigned, 6));
     assert_eq!(host.replica.resign(6, host.now), Ok(()));
@@ -220,9 +220,9 @@ fn a_removed_leader_resigns_and_becomes_an_observer() {
 fn a_leader_that_shuts_down_serves_no_fetch() {
     let mut host = Host::leader();
     host.replica.shut_down(5_000, host.now);
-    let replies = host.serve(&fetch_request(2, (10, 4), 6));
+    let replies = host.serve_fetch(&fetch_request(2, (10, 4), 6));
     let [Reply::Fetch(response)] = &replies[..] else { panic!("{replies:?}") };
-    let partition = response.partition.as_ref().expect("it is about the partition");
+    let partition = response.partition.as_ref().expect("has a partition");
     assert_eq!((partition.error, partition.leader_id), (ErrorCode::BrokerNotAvailable, Some(1)));
 }
 
@@ -235,7 +235,7 @@ fn the_only_voter_fails_waiting_requests_when_it_shuts_down() {
         high_watermark: KnownHighWatermark::At(end.offset),
         ..fetch_request(2, (end.offset, end.epoch), 6)
     };
-    assert_eq!(host.serve(&request), []);
+    assert_eq!(host.serve_fetch(&request), []);
     let request = AddVoter {
         cluster_id: None,
         voter: key(2),

@@ -1,7 +1,7 @@
 //! Snapshots: created, served, and fetched chunk by chunk.
 
 use crate::host::{Host, config, empty_fetch_response, header, key, node, storage, voter};
-use crate::peers::{fetch_request, fetched, led_by, peer_response, start_with};
+use crate::peers::{fetch_request, fetch_response, led_by, peer_response, start_with};
 use crate::random::ZeroRandom;
 use bytes::Bytes;
 use kafka_coordination::ErrorCode;
@@ -20,7 +20,7 @@ const SNAPSHOT: OffsetAndEpoch = OffsetAndEpoch::new(50, 5);
 /// The leader of three voters in epoch 6, and its snapshot of 100 bytes that ends at offset 13.
 fn leader() -> (Host, OffsetAndEpoch) {
     let mut host = Host::leader();
-    host.serve(&fetch_request(2, (13, 6), 6));
+    host.serve_fetch(&fetch_request(2, (13, 6), 6));
     let snapshot = OffsetAndEpoch::new(13, 6);
     assert!(host.replica.snapshot_made(snapshot));
     (host, snapshot)
@@ -39,7 +39,7 @@ fn serve(
     host.replica.handle_fetch_snapshot(id, &header(), request, Some(100), &mut ZeroRandom, now);
     host.execute_effects();
     match host.reply() {
-        Reply::FetchSnapshot(response) => response.partition.clone().expect("it is looked at"),
+        Reply::FetchSnapshot(response) => response.partition.clone().expect("has a partition"),
         reply => panic!("{reply:?}"),
     }
 }
@@ -50,12 +50,12 @@ fn downloading() -> (Host, Correlation) {
     host.now = host.now.saturating_add(1_000);
     host.fetch(2, FetchedRecords { snapshot: Some(SNAPSHOT), ..empty_fetch_response(None) });
     assert!(host.effects.contains(&ReplicaEffect::OpenSnapshot(SNAPSHOT)));
-    let (correlation, _, request) = next(&mut host);
+    let (correlation, _, request) = next_request(&mut host);
     assert!(matches!(request, Request::FetchSnapshot(fetch) if fetch.position == 0));
     (host, correlation)
 }
 
-fn next(host: &mut Host) -> (Correlation, i32, Request) {
+fn next_request(host: &mut Host) -> (Correlation, i32, Request) {
     host.effects.clear();
     host.tick();
     let (correlation, to, request) = host.only_sent();
@@ -84,7 +84,7 @@ fn from_leader(body: FetchedSnapshot<Bytes>) -> Response {
     Response::FetchSnapshot(peer_response(ErrorCode::None, Some(2), 5, body))
 }
 
-fn bytes_from(position: i64, length: usize, size: i64) -> Response {
+fn chunk_at(position: i64, length: usize, size: i64) -> Response {
     let bytes = Bytes::from(vec![7; length]);
     from_leader(FetchedSnapshot { snapshot: SNAPSHOT, size, position, bytes })
 }
@@ -92,7 +92,7 @@ fn bytes_from(position: i64, length: usize, size: i64) -> Response {
 /// testFetchSnapshotRequestMissingSnapshot, testFetchSnapshotRequestBootstrapSnapshot,
 /// testFetchSnapshotRequestWithInvalidPosition, testFetchSnapshotRequestWithOlderEpoch and newer.
 #[test]
-fn a_chunk_that_cannot_be_served_is_refused() {
+fn an_invalid_fetch_snapshot_request_is_rejected() {
     let (_, snapshot) = leader();
     let at = |position| request(snapshot, position, 10);
     for (request, error) in [
@@ -127,7 +127,7 @@ fn chunks_of_any_size_make_up_the_snapshot() {
         while position < 100 {
             let response = serve(&mut host, &request(snapshot, position, max_bytes));
             assert_eq!((response.error, response.body.size), (ErrorCode::None, 100));
-            let read = response.body.bytes.expect("a part");
+            let read = response.body.bytes.expect("has a chunk");
             assert_eq!((read.position, response.body.position), (position, position));
             assert!(read.length > 0 && read.length <= usize::try_from(max_bytes).expect("a size"));
             position += i64::try_from(read.length).expect("a size");
@@ -140,21 +140,21 @@ fn chunks_of_any_size_make_up_the_snapshot() {
 /// testCreateSnapshotAsFollowerWithInvalidSnapshotId.
 #[test]
 fn a_snapshot_id_must_be_a_committed_offset_with_its_epoch() {
-    let check = |mut host: Host, allowed: &[(i64, i32)], refused: &[(i64, i32)]| {
-        for (offset, epoch) in refused {
+    let check = |mut host: Host, allowed: &[(i64, i32)], rejected: &[(i64, i32)]| {
+        for (offset, epoch) in rejected {
             let snapshot = OffsetAndEpoch::new(*offset, *epoch);
             assert!(!host.replica.snapshot_made(snapshot), "{snapshot}");
         }
         for (offset, epoch) in allowed {
             let snapshot = OffsetAndEpoch::new(*offset, *epoch);
             assert!(host.replica.snapshot_made(snapshot), "{snapshot}");
-            assert!(!host.replica.snapshot_made(snapshot), "{snapshot} is there");
+            assert!(!host.replica.snapshot_made(snapshot), "{snapshot} already exists");
         }
     };
     // Nothing is known to be committed.
     check(Host::leader(), &[], &[(1, 4), (10, 4), (13, 6), (14, 6), (0, 0)]);
     let mut host = Host::leader();
-    host.serve(&fetch_request(2, (13, 6), 6));
+    host.serve_fetch(&fetch_request(2, (13, 6), 6));
     check(host, &[(4, 4), (10, 4), (13, 6)], &[(14, 6), (13, 7), (13, 4), (12, 4), (9, 3)]);
     let mut host = Host::follower();
     host.fetch(2, empty_fetch_response(Some(8)));
@@ -174,7 +174,7 @@ fn a_snapshot_response_resets_the_fetch_timeout() {
     host.now = host.now.saturating_add(1_500);
     host.respond(correlation, chunk_response(ErrorCode::None, Some(2), 5, SNAPSHOT));
     assert_eq!(remaining_fetch_ms(&host), 2_000);
-    let (_, to, request) = next(&mut host);
+    let (_, to, request) = next_request(&mut host);
     assert_eq!(to, 2);
     let Request::FetchSnapshot(fetch) = request else { panic!("{request:?}") };
     assert_eq!((fetch.position, fetch.snapshot, fetch.max_bytes), (60, SNAPSHOT, 1 << 20));
@@ -194,7 +194,7 @@ fn a_snapshot_that_is_not_found_is_dropped_and_the_leader_is_kept() {
         host.respond(correlation, chunk_response(error, Some(2), 5, snapshot));
         assert!(host.effects.contains(&ReplicaEffect::DropSnapshot));
         assert_eq!(remaining_fetch_ms(&host), 2_000);
-        let (_, to, request) = next(&mut host);
+        let (_, to, request) = next_request(&mut host);
         assert!(matches!(request, Request::Fetch(_)) && to == 2, "{request:?}");
     }
 }
@@ -208,7 +208,7 @@ fn a_snapshot_of_a_former_leader_is_dropped() {
             host.respond(correlation, chunk_response(error, leader_id, 6, SNAPSHOT));
             assert_eq!((host.role_and_epoch(), host.leader_id()), ((kind, 6), leader_id));
             assert!(host.effects.contains(&ReplicaEffect::DropSnapshot));
-            let (_, _, request) = next(&mut host);
+            let (_, _, request) = next_request(&mut host);
             assert!(matches!(request, Request::Fetch(_)), "{request:?}");
         }
     }
@@ -224,7 +224,7 @@ fn a_chunk_is_requested_again_if_the_leader_does_not_know_the_epoch_yet() {
         host.respond(correlation, chunk_response(error, Some(2), epoch, SNAPSHOT));
         assert_eq!(remaining_fetch_ms(&host), 1_500);
         host.now = host.now.saturating_add(20);
-        let (_, to, request) = next(&mut host);
+        let (_, to, request) = next_request(&mut host);
         assert!(matches!(request, Request::FetchSnapshot(_)) && to == 2, "{request:?}");
     }
 }
@@ -249,7 +249,7 @@ fn an_existing_snapshot_is_not_fetched() {
     let mut host = Host::follower();
     let bootstrap = Some(OffsetAndEpoch::BOOTSTRAP);
     host.fetch(2, FetchedRecords { snapshot: bootstrap, ..empty_fetch_response(None) });
-    let (_, to, request) = next(&mut host);
+    let (_, to, request) = next_request(&mut host);
     assert!(matches!(request, Request::Fetch(_)) && to == 2, "{request:?}");
 }
 
@@ -261,7 +261,7 @@ fn a_snapshot_below_the_log_start_offset_is_not_fetched() {
     {
         let mut disk = storage(&[1, 2, 3], &[], led_by(2));
         disk.log = LogIndex::after_snapshot(OffsetAndEpoch::new(60, 4));
-        disk.control.on_data(0, 59).expect("it is the next one");
+        disk.control.on_data(0, 59).expect("contiguous");
         let mut host = Host::start(config(), disk);
         host.fetch(2, FetchedRecords { snapshot: Some(older), ..empty_fetch_response(None) });
         assert!(!host.effects.contains(&ReplicaEffect::OpenSnapshot(older)), "{older}");
@@ -272,7 +272,7 @@ fn a_snapshot_below_the_log_start_offset_is_not_fetched() {
 fn fetch_snapshot_uses_the_configured_max_bytes() {
     let mut config = config();
     config.fetch_snapshot_max_bytes = 777;
-    let election = ElectionState::with_elected_leader(5, 2, None, []).expect("an id");
+    let election = ElectionState::with_elected_leader(5, 2, None, []).expect("valid id");
     let mut host = Host::start(config, storage(&[1, 2, 3], &[(9, 4)], election));
     host.fetch(2, FetchedRecords { snapshot: Some(SNAPSHOT), ..empty_fetch_response(None) });
     host.effects.clear();
@@ -285,12 +285,12 @@ fn fetch_snapshot_uses_the_configured_max_bytes() {
 #[test]
 fn a_snapshot_replaces_the_log() {
     let (mut host, correlation) = downloading();
-    host.respond(correlation, bytes_from(0, 60, 100));
+    host.respond(correlation, chunk_at(0, 60, 100));
     host.effects.clear();
     host.tick();
     let (correlation, _, request) = host.only_sent();
     assert!(matches!(request, Request::FetchSnapshot(fetch) if fetch.position == 60));
-    host.respond(correlation, bytes_from(60, 40, 100));
+    host.respond(correlation, chunk_at(60, 40, 100));
     assert!(host.effects.contains(&ReplicaEffect::InstallSnapshot(SNAPSHOT)), "{:?}", host.effects);
     host.effects.clear();
     host.tick();
@@ -313,11 +313,11 @@ fn a_snapshot_replaces_the_log() {
 #[test]
 fn chunks_that_were_not_requested_are_ignored() {
     let other = OffsetAndEpoch::new(51, 5);
-    let wrong = [
-        bytes_from(10, 10, 100),
-        bytes_from(0, 101, 100),
-        bytes_from(0, 0, 100),
-        bytes_from(-1, 10, 100),
+    let unrequested = [
+        chunk_at(10, 10, 100),
+        chunk_at(0, 101, 100),
+        chunk_at(0, 0, 100),
+        chunk_at(-1, 10, 100),
         from_leader(FetchedSnapshot {
             snapshot: other,
             size: 100,
@@ -325,7 +325,7 @@ fn chunks_that_were_not_requested_are_ignored() {
             bytes: Bytes::from_static(b"bytes"),
         }),
     ];
-    for response in wrong {
+    for response in unrequested {
         let (mut host, correlation) = downloading();
         host.respond(correlation, response);
         assert_eq!(host.effects, []);
@@ -356,7 +356,7 @@ fn a_snapshot_that_is_not_ahead_of_the_log_is_not_loaded() {
             snapshot: Some(snapshot),
             records: Vec::new(),
         };
-        host.respond(correlation, fetched(2, 5, body));
+        host.respond(correlation, fetch_response(2, 5, body));
         assert_eq!(host.effects, []);
         host.advance(20);
         let (_, _, request) = host.only_sent();
@@ -374,7 +374,7 @@ fn a_longer_snapshot_of_an_earlier_epoch_replaces_uncommitted_records() {
     let (correlation, ..) = host.only_sent();
     let snapshot = OffsetAndEpoch::new(90, 3);
     let body = FetchedRecords { snapshot: Some(snapshot), ..empty_fetch_response(Some(95)) };
-    host.respond(correlation, fetched(2, 5, body));
+    host.respond(correlation, fetch_response(2, 5, body));
     host.tick();
     let (correlation, ..) = host.only_sent();
     let bytes = Bytes::from_static(b"all");
@@ -400,7 +400,7 @@ fn a_snapshot_that_the_log_has_overtaken_is_dropped() {
     let content = BatchContent::Encoded { bytes: Bytes::new(), control: None };
     let batch = LogBatch { base_offset: 10, last_offset: 50, epoch: 5, content };
     let body = FetchedRecords { records: vec![batch], ..empty_fetch_response(Some(40)) };
-    host.respond(correlation, fetched(2, 5, body));
+    host.respond(correlation, fetch_response(2, 5, body));
     assert!(host.effects.contains(&ReplicaEffect::DropSnapshot), "{:?}", host.effects);
     host.effects.clear();
     host.advance(20);

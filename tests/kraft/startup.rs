@@ -16,7 +16,7 @@ fn unknown(epoch: i32) -> ElectionState {
 }
 
 fn led_by(leader_id: i32, epoch: i32) -> ElectionState {
-    ElectionState::with_elected_leader(epoch, leader_id, None, []).expect("an id")
+    ElectionState::with_elected_leader(epoch, leader_id, None, []).expect("valid id")
 }
 
 /// testInitializeSingleMemberQuorum.
@@ -40,8 +40,8 @@ fn the_only_voter_leads_epoch_1_before_anything_is_written() {
 fn a_leader_that_restarts_ends_its_epoch_and_starts_an_election() {
     let mut host = Host::start(config(), storage(&[1, 2, 3], &[(9, 5)], led_by(1, 5)));
     assert_eq!(host.role_and_epoch(), (Resigned, 5));
-    let refused = host.replica.prepare_append(5, vec![bytes::Bytes::new()], host.now);
-    assert_eq!(refused, Err(ReplicaAppendError::NotLeader { epoch: 5 }));
+    let result = host.replica.prepare_append(5, vec![bytes::Bytes::new()], host.now);
+    assert_eq!(result, Err(ReplicaAppendError::NotLeader { epoch: 5 }));
     host.tick();
     let ended = host.requests();
     let to: Vec<_> = ended.iter().map(|(to, _)| *to).collect();
@@ -55,7 +55,7 @@ fn a_leader_that_restarts_ends_its_epoch_and_starts_an_election() {
 
     host.advance(1_000);
     assert_eq!(host.role_and_epoch(), (Unattached, 6));
-    assert_eq!(host.replica.next_deadline(), Some(host.now), "it has waited already");
+    assert_eq!(host.replica.next_deadline(), Some(host.now), "no second election timeout");
     host.tick();
     assert_eq!(host.role_and_epoch(), (Prospective, 6));
     // No peer responds: the replica stays in its epoch, and waits again.
@@ -117,7 +117,7 @@ fn a_replica_that_voted_for_itself_and_was_removed_follows_the_leader() {
         let expected = if endpoints_known { Follower } else { Unattached };
         assert_eq!(host.role_and_epoch(), (expected, 7));
         assert_eq!(host.replica.leader_id(), Some(2));
-        assert!(!host.grants(3, 7, (10, 4), false));
+        assert!(!host.grants_vote(3, 7, (10, 4), false));
     }
 }
 
@@ -125,10 +125,10 @@ fn a_replica_that_voted_for_itself_and_was_removed_follows_the_leader() {
 /// removal.
 #[test]
 fn a_leader_that_crashed_after_writing_its_removal_is_no_voter() {
-    let election = ElectionState::with_elected_leader(5, 1, None, []).expect("an id");
+    let election = ElectionState::with_elected_leader(5, 1, None, []).expect("valid id");
     let mut disk = storage(&[1, 2], &[(49, 5)], election);
     let only = ControlRecord::Voters(VoterSet::new([voter(2)]));
-    disk.control.on_control_batch(50, &[only]).expect("it is the next one");
+    disk.control.on_control_batch(50, &[only]).expect("contiguous");
     disk.log.append(50, 5);
     let mut host = Host::start(config(), disk);
     host.advance(1_000);
@@ -137,9 +137,9 @@ fn a_leader_that_crashed_after_writing_its_removal_is_no_voter() {
     assert_eq!(host.role_and_epoch(), (Unattached, 6));
     assert!(host.replica.is_observer());
     // Replica 2 lacks the `VotersRecord`, which is therefore not committed.
-    assert!(!host.grants(2, 7, (50, 5), false));
+    assert!(!host.grants_vote(2, 7, (50, 5), false));
     assert_eq!(host.replica.log().high_watermark(), 0);
-    assert!(host.grants(2, 8, (51, 5), false));
+    assert!(host.grants_vote(2, 8, (51, 5), false));
 }
 
 /// A host with an empty disk need not call `ControlLog::next_read`.

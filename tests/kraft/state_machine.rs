@@ -2,7 +2,7 @@
 //! `Replica::waits_for`.
 
 use crate::host::{Host, config, empty_fetch_response, static_storage, storage};
-use crate::peers::{fetch_request, led_by, start_with, voted};
+use crate::peers::{fetch_request, led_by, start_with, vote_response};
 use crate::random::ZeroRandom;
 use bytes::Bytes;
 use kafka_coordination::kraft::ReplicaRole::{Candidate, Follower, Leader, Resigned, Unattached};
@@ -10,12 +10,12 @@ use kafka_coordination::kraft::log::{LogIndex, OffsetAndEpoch};
 use kafka_coordination::kraft::message::FetchedRecords;
 use kafka_coordination::kraft::{ElectionState, Replica, ReplicaEffect};
 
-fn loaded(host: &Host) -> Vec<OffsetAndEpoch> {
-    let loaded = host.effects.iter().filter_map(|effect| match effect {
+fn loaded_snapshots(host: &Host) -> Vec<OffsetAndEpoch> {
+    let loaded_snapshots = host.effects.iter().filter_map(|effect| match effect {
         ReplicaEffect::LoadSnapshot(snapshot) => Some(*snapshot),
         _ => None,
     });
-    loaded.collect()
+    loaded_snapshots.collect()
 }
 
 /// A follower of 2 whose state machine applies records only when `catch_up` is called.
@@ -45,10 +45,10 @@ fn a_leader_is_notified_of_its_leadership_once_it_has_applied_earlier_records() 
         host.elect(&[2]);
         assert_eq!(host.role_and_epoch(), (Leader, 6));
         let end = host.replica.log().end_offset();
-        host.serve(&fetch_request(2, (end, 6), 6));
+        host.serve_fetch(&fetch_request(2, (end, 6), 6));
         assert_eq!(host.replica.log().high_watermark(), end);
         host.tick();
-        let loads = loaded(&host);
+        let loads = loaded_snapshots(&host);
         if !loads.is_empty() {
             assert_eq!(loads, [OffsetAndEpoch::BOOTSTRAP]);
             host.catch_up(0);
@@ -125,25 +125,25 @@ fn a_state_machine_gets_one_delivery_at_a_time() {
 /// testHandleCommitCallbackFiresInVotedState, testHandleCommitCallbackFiresInCandidateState.
 #[test]
 fn committed_records_are_delivered_without_a_leader_too() {
-    let busy = || {
+    let with_pending_delivery = || {
         let mut host = slow_follower();
         host.fetch(2, empty_fetch_response(Some(4)));
         host.fetch(2, empty_fetch_response(Some(9)));
         host
     };
-    let mut host = busy();
-    assert!(host.grants(3, 6, (10, 4), false));
+    let mut host = with_pending_delivery();
+    assert!(host.grants_vote(3, 6, (10, 4), false));
     assert_eq!(host.role_and_epoch(), (Unattached, 6));
     host.effects.clear();
     host.catch_up(4);
     assert_eq!(host.delivered(), [(4, 9)]);
 
-    let mut host = busy();
+    let mut host = with_pending_delivery();
     host.advance(2_000);
     host.effects.clear();
     host.tick();
     let two = host.sent()[0].0;
-    host.respond(two, voted(true, 5));
+    host.respond(two, vote_response(true, 5));
     assert_eq!(host.role_and_epoch(), (Candidate, 6));
     host.effects.clear();
     host.catch_up(4);
@@ -163,15 +163,15 @@ fn a_state_machine_starts_with_the_snapshot_and_continues_with_records() {
     };
     let mut host = Host::start(config(), disk(led_by(2)));
     host.fetch(2, empty_fetch_response(None));
-    assert_eq!((loaded(&host), host.delivered()), (vec![], vec![]), "nothing is known yet");
+    assert_eq!((loaded_snapshots(&host), host.delivered()), (vec![], vec![]), "nothing is known yet");
     host.fetch(2, empty_fetch_response(Some(8)));
-    assert_eq!((loaded(&host), host.delivered()), (vec![snapshot], vec![(5, 8)]));
+    assert_eq!((loaded_snapshots(&host), host.delivered()), (vec![snapshot], vec![(5, 8)]));
 
     let mut host = Host::start(config(), disk(ElectionState::with_unknown_leader(5, [])));
     host.elect(&[2]);
     let end = host.replica.log().end_offset();
-    host.serve(&fetch_request(2, (end, 6), 6));
-    assert_eq!((loaded(&host), host.delivered()), (vec![snapshot], vec![(5, end)]));
+    host.serve_fetch(&fetch_request(2, (end, 6), 6));
+    assert_eq!((loaded_snapshots(&host), host.delivered()), (vec![snapshot], vec![(5, end)]));
 }
 
 /// testFollowerReadsKRaftBootstrapRecords, KAFKA-20164: the state machine recognises the bootstrap
@@ -180,7 +180,7 @@ fn a_state_machine_starts_with_the_snapshot_and_continues_with_records() {
 fn the_bootstrap_checkpoint_is_loaded_before_any_record() {
     let mut host = Host::follower();
     host.fetch(2, empty_fetch_response(Some(4)));
-    assert_eq!(loaded(&host), [OffsetAndEpoch::BOOTSTRAP]);
+    assert_eq!(loaded_snapshots(&host), [OffsetAndEpoch::BOOTSTRAP]);
     let first = host.effects.iter().position(|it| matches!(it, ReplicaEffect::LoadSnapshot(_)));
     let second = host.effects.iter().position(|it| matches!(it, ReplicaEffect::Deliver { .. }));
     assert!(first < second);
@@ -189,7 +189,7 @@ fn the_bootstrap_checkpoint_is_loaded_before_any_record() {
 
 /// testListenerRenotified.
 #[test]
-fn a_state_machine_that_is_behind_the_start_of_the_log_loads_the_snapshot() {
+fn a_state_machine_below_the_log_start_offset_loads_the_snapshot() {
     let mut host = slow_follower();
     host.fetch(2, empty_fetch_response(Some(2)));
     assert_eq!(host.delivered(), [(0, 2)]);
@@ -199,19 +199,19 @@ fn a_state_machine_that_is_behind_the_start_of_the_log_loads_the_snapshot() {
     assert!(host.replica.delete_before(snapshot));
     host.effects.clear();
     host.catch_up(2);
-    assert_eq!((loaded(&host), host.delivered()), (vec![snapshot], vec![]));
+    assert_eq!((loaded_snapshots(&host), host.delivered()), (vec![snapshot], vec![]));
     host.effects.clear();
     host.catch_up(8);
-    assert_eq!((loaded(&host), host.delivered()), (vec![], vec![(8, 9)]));
+    assert_eq!((loaded_snapshots(&host), host.delivered()), (vec![], vec![(8, 9)]));
 }
 
 #[test]
-fn a_state_machine_that_reports_its_offset_gets_the_rest() {
+fn delivery_starts_at_the_offset_that_the_state_machine_reports() {
     let mut host = Host::follower();
     host.is_slow = true;
     host.catch_up(7);
     host.fetch(2, empty_fetch_response(Some(9)));
-    assert_eq!((loaded(&host), host.delivered()), (vec![], vec![(7, 9)]));
+    assert_eq!((loaded_snapshots(&host), host.delivered()), (vec![], vec![(7, 9)]));
 }
 
 /// Records that only the leader has are not delivered to its state machine.
@@ -219,11 +219,11 @@ fn a_state_machine_that_reports_its_offset_gets_the_rest() {
 fn uncommitted_records_are_not_delivered() {
     let mut host = Host::leader();
     let records = vec![Bytes::from_static(b"record")];
-    host.replica.prepare_append(6, records, host.now).expect("it leads");
-    host.replica.schedule_append(host.now).expect("it leads");
+    host.replica.prepare_append(6, records, host.now).expect("is the leader");
+    host.replica.schedule_append(host.now).expect("is the leader");
     host.tick();
     assert_eq!(host.replica.log().end_offset(), 14);
-    host.serve(&fetch_request(2, (13, 6), 6));
+    host.serve_fetch(&fetch_request(2, (13, 6), 6));
     assert_eq!(host.delivered(), [(0, 13)]);
 }
 
@@ -258,8 +258,8 @@ fn committed_records_are_delivered_by_new_and_resigned_leaders_too() {
     host.catch_up(4);
     assert_eq!(host.delivered(), [(4, 9)]);
 
-    host.serve(&fetch_request(2, (13, 6), 6));
-    host.replica.resign(6, host.now).expect("it leads");
+    host.serve_fetch(&fetch_request(2, (13, 6), 6));
+    host.replica.resign(6, host.now).expect("is the leader");
     host.tick();
     assert_eq!(
         (host.role_and_epoch(), host.replica.inspect().state().high_watermark()),
@@ -278,8 +278,8 @@ fn a_replica_reports_the_delivery_that_it_waits_for() {
     host.is_slow = true;
     host.tick();
     let records = vec![Bytes::from_static(b"record")];
-    let last_offset = host.replica.prepare_append(1, records, host.now).expect("it leads");
-    host.replica.schedule_append(host.now).expect("it leads");
+    let last_offset = host.replica.prepare_append(1, records, host.now).expect("is the leader");
+    host.replica.schedule_append(host.now).expect("is the leader");
     host.tick();
     assert_eq!(host.replica.log().high_watermark(), last_offset + 1);
     assert_eq!((host.delivered(), host.leader_changes()), (vec![], vec![]));

@@ -1,7 +1,7 @@
 //! `UpdateRaftVoter`: a voter reports new endpoints or supported versions.
 
 use crate::quorum::{
-    LEADER, Quorum, REQUEST_TIMEOUT_MS, SUPPORTED, add_voter, key, listener, on_disk, update_voter,
+    LEADER, Quorum, REQUEST_TIMEOUT_MS, SUPPORTED, add_voter, key, listener, key_on_disk, update_voter,
     voter,
 };
 use kafka_coordination::ErrorCode;
@@ -10,7 +10,7 @@ use kafka_coordination::kraft::message::{Acknowledge, AddVoter, UpdateVoter};
 use kafka_coordination::kraft::voter_changes::{Connection, ProbeOutcome};
 use kafka_coordination::kraft::voters::{Endpoint, Endpoints, ListenerName, SupportedVersions};
 
-fn moved() -> Endpoints {
+fn new_endpoints() -> Endpoints {
     Endpoints::new([
         Endpoint::new(listener(), "new-host", 9_999),
         Endpoint::new("ANOTHER", "new-host", 9_998),
@@ -20,15 +20,15 @@ fn moved() -> Endpoints {
 #[test]
 fn an_updated_voter_is_probed_at_its_new_endpoint_and_acknowledged_before_the_commit() {
     let mut quorum = Quorum::caught_up([1, 2, 3]);
-    let update = UpdateVoter { endpoints: moved(), ..update_voter(key(2)) };
+    let update = UpdateVoter { endpoints: new_endpoints(), ..update_voter(key(2)) };
     let request = quorum.update(&update);
     assert_eq!(quorum.probes[0].voter_id, 2);
-    assert_eq!(quorum.probes[0].endpoint, *moved().get(&listener()).unwrap());
-    assert_eq!(quorum.code(request), None);
+    assert_eq!(quorum.probes[0].endpoint, *new_endpoints().get(&listener()).unwrap());
+    assert_eq!(quorum.error_code(request), None);
 
-    assert_eq!(quorum.probed(SUPPORTED), Connection::Free);
-    assert_eq!(quorum.code(request), Some(ErrorCode::None));
-    assert_eq!(quorum.log.voters().endpoints(2), moved());
+    assert_eq!(quorum.complete_probe(SUPPORTED), Connection::Free);
+    assert_eq!(quorum.error_code(request), Some(ErrorCode::None));
+    assert_eq!(quorum.log.voters().endpoints(2), new_endpoints());
     assert!(quorum.log.voters_offset() >= quorum.leader.high_watermark());
     assert!(quorum.is_pending());
     let leader = quorum.response_to(request).leader.clone().unwrap();
@@ -38,8 +38,8 @@ fn an_updated_voter_is_probed_at_its_new_endpoint_and_acknowledged_before_the_co
     assert!(!quorum.is_pending());
     // Another update appends another record.
     let next = quorum.update(&update_voter(key(2)));
-    let _ = quorum.probed(SUPPORTED);
-    assert_eq!(quorum.code(next), Some(ErrorCode::None));
+    let _ = quorum.complete_probe(SUPPORTED);
+    assert_eq!(quorum.error_code(next), Some(ErrorCode::None));
     assert_eq!(quorum.log.voters().endpoints(2), voter(2).endpoints);
 }
 
@@ -48,7 +48,7 @@ fn an_update_that_changes_nothing_is_written_as_well() {
     let mut quorum = Quorum::caught_up([1, 2, 3]);
     let before = quorum.end;
     quorum.update(&update_voter(key(2)));
-    let _ = quorum.probed(SUPPORTED);
+    let _ = quorum.complete_probe(SUPPORTED);
     assert_eq!(quorum.end, before + 1);
 }
 
@@ -59,18 +59,18 @@ fn an_update_counts_for_check_quorum() {
     quorum.advance(1_500);
     assert_eq!(quorum.leader.check_quorum_remaining_ms(quorum.now), 1_500);
     quorum.update(&update_voter(key(2)));
-    let _ = quorum.probed(SUPPORTED);
+    let _ = quorum.complete_probe(SUPPORTED);
     assert_eq!(quorum.leader.check_quorum_remaining_ms(quorum.now), 3_000);
     quorum.advance(3_000);
     assert_eq!(quorum.leader.check_quorum_remaining_ms(quorum.now), 0);
 }
 
 #[test]
-fn an_update_that_is_refused_does_not_count_for_check_quorum() {
+fn a_rejected_update_does_not_count_for_check_quorum() {
     let mut quorum = Quorum::caught_up([1, 2, 3]);
     quorum.advance(1_500);
-    quorum.update(&update_voter(on_disk(2, 7)));
-    let _ = quorum.probed(SUPPORTED);
+    quorum.update(&update_voter(key_on_disk(2, 7)));
+    let _ = quorum.complete_probe(SUPPORTED);
     assert_eq!(quorum.leader.check_quorum_remaining_ms(quorum.now), 1_500);
 }
 
@@ -78,33 +78,33 @@ fn an_update_that_is_refused_does_not_count_for_check_quorum() {
 fn a_voter_that_does_not_support_the_kraft_version_is_not_updated() {
     let mut quorum = Quorum::caught_up([1, 2, 3]);
     let request = quorum.update(&UpdateVoter { max_version: 0, ..update_voter(key(2)) });
-    let _ = quorum.probed(ProbeOutcome::Supports(Some(SupportedVersions::ONLY_V0)));
+    let _ = quorum.complete_probe(ProbeOutcome::Supports(Some(SupportedVersions::ONLY_V0)));
     assert!(matches!(
         quorum.response_to(request).result,
         Err(ChangeError::LevelUnsupported { .. })
     ));
-    assert_eq!(quorum.code(request), Some(ErrorCode::InvalidRequest));
+    assert_eq!(quorum.error_code(request), Some(ErrorCode::InvalidRequest));
 }
 
 #[test]
 fn an_endpoint_that_does_not_respond_is_not_written() {
     let mut quorum = Quorum::caught_up([1, 2, 3]);
     let before = quorum.log.clone();
-    let request = quorum.update(&UpdateVoter { endpoints: moved(), ..update_voter(key(2)) });
+    let request = quorum.update(&UpdateVoter { endpoints: new_endpoints(), ..update_voter(key(2)) });
     quorum.advance(i64::from(REQUEST_TIMEOUT_MS));
-    assert_eq!(quorum.code(request), Some(ErrorCode::RequestTimedOut));
-    assert_eq!(quorum.probed(SUPPORTED), Connection::Free);
+    assert_eq!(quorum.error_code(request), Some(ErrorCode::RequestTimedOut));
+    assert_eq!(quorum.complete_probe(SUPPORTED), Connection::Free);
     assert_eq!(quorum.log, before);
 }
 
 #[test]
-fn a_non_voter_is_probed_first_and_then_refused() {
-    for replica in [on_disk(2, 7), key(4)] {
+fn a_non_voter_is_probed_first_and_then_rejected() {
+    for replica in [key_on_disk(2, 7), key(4)] {
         let mut quorum = Quorum::caught_up([1, 2, 3]);
         let request = quorum.update(&update_voter(replica));
-        assert_eq!(quorum.code(request), None);
-        let _ = quorum.probed(SUPPORTED);
-        assert_eq!(quorum.code(request), Some(ErrorCode::VoterNotFound));
+        assert_eq!(quorum.error_code(request), None);
+        let _ = quorum.complete_probe(SUPPORTED);
+        assert_eq!(quorum.error_code(request), Some(ErrorCode::VoterNotFound));
     }
 }
 
@@ -112,9 +112,9 @@ fn a_non_voter_is_probed_first_and_then_refused() {
 #[test]
 fn the_leader_is_not_updated_by_a_request() {
     let mut quorum = Quorum::caught_up([1, 2, 3]);
-    for replica in [key(1), on_disk(1, 9)] {
+    for replica in [key(1), key_on_disk(1, 9)] {
         let request = quorum.update(&update_voter(replica));
-        assert_eq!(quorum.code(request), Some(ErrorCode::InvalidRequest));
+        assert_eq!(quorum.error_code(request), Some(ErrorCode::InvalidRequest));
     }
     assert!(quorum.probes.is_empty());
 }
@@ -122,25 +122,25 @@ fn the_leader_is_not_updated_by_a_request() {
 #[test]
 fn an_update_waits_for_the_last_change_to_be_committed() {
     let mut quorum = Quorum::caught_up([1, 2, 3]);
-    quorum.remove_key(key(3));
+    quorum.remove_replica(key(3));
     quorum.advance(i64::from(REQUEST_TIMEOUT_MS));
     let request = quorum.update(&update_voter(key(2)));
-    let _ = quorum.probed(SUPPORTED);
+    let _ = quorum.complete_probe(SUPPORTED);
     assert!(matches!(
         quorum.response_to(request).result,
         Err(ChangeError::UncommittedVoters { .. })
     ));
-    assert_eq!(quorum.code(request), Some(ErrorCode::RequestTimedOut));
+    assert_eq!(quorum.error_code(request), Some(ErrorCode::RequestTimedOut));
 }
 
 #[test]
-fn an_acknowledged_update_that_is_not_committed_in_time_ends() {
+fn an_acknowledged_but_uncommitted_update_stops_being_pending_on_timeout() {
     let mut quorum = Quorum::caught_up([1, 2, 3]);
     let request = quorum.update(&update_voter(key(2)));
-    let _ = quorum.probed(SUPPORTED);
+    let _ = quorum.complete_probe(SUPPORTED);
     quorum.advance(i64::from(REQUEST_TIMEOUT_MS));
     assert!(!quorum.is_pending());
-    assert_eq!(quorum.code(request), Some(ErrorCode::None));
+    assert_eq!(quorum.error_code(request), Some(ErrorCode::None));
 }
 
 #[test]
@@ -148,7 +148,7 @@ fn a_leader_that_resigns_names_itself_in_the_response() {
     let mut quorum = Quorum::caught_up([1, 2, 3]);
     let request = quorum.update(&update_voter(key(2)));
     quorum.resign();
-    assert_eq!(quorum.code(request), Some(ErrorCode::NotLeaderOrFollower));
+    assert_eq!(quorum.error_code(request), Some(ErrorCode::NotLeaderOrFollower));
     let leader = quorum.response_to(request).leader.clone().unwrap();
     assert_eq!((leader.id, leader.epoch), (LEADER, crate::quorum::EPOCH));
     assert!(leader.endpoint.is_some());
@@ -157,9 +157,9 @@ fn a_leader_that_resigns_names_itself_in_the_response() {
 #[test]
 fn the_leaders_endpoint_is_chosen_by_the_requests_listener() {
     let mut quorum = Quorum::caught_up([1, 2, 3]);
-    let elsewhere = ListenerName::new("ELSEWHERE");
+    let unknown_listener = ListenerName::new("ELSEWHERE");
     let request = quorum.update(&UpdateVoter {
-        listener: elsewhere,
+        listener: unknown_listener,
         leader_epoch: -1,
         ..update_voter(key(2))
     });
@@ -171,40 +171,40 @@ fn an_update_whose_voter_does_not_respond_blocks_one_addition() {
     let mut quorum = Quorum::caught_up([1, 2, 3]);
     quorum.catch_up(key(4));
     let update = quorum.update(&update_voter(key(2)));
-    let add = quorum.add_key(key(4));
-    assert_eq!(quorum.code(add), Some(ErrorCode::RequestTimedOut));
+    let add = quorum.add_replica(key(4));
+    assert_eq!(quorum.error_code(add), Some(ErrorCode::RequestTimedOut));
     quorum.advance(1_000);
     // A request that is rejected for another reason preempts nothing.
-    let duplicate = quorum.add_key(key(3));
-    assert_eq!(quorum.code(duplicate), Some(ErrorCode::DuplicateVoter));
-    assert_eq!(quorum.code(update), None);
+    let duplicate = quorum.add_replica(key(3));
+    assert_eq!(quorum.error_code(duplicate), Some(ErrorCode::DuplicateVoter));
+    assert_eq!(quorum.error_code(update), None);
 
-    let add = quorum.add_key(key(4));
+    let add = quorum.add_replica(key(4));
     assert_eq!(quorum.response_to(update).result, Err(ChangeError::ChangePending));
     assert_eq!(quorum.response_to(update).leader.clone().unwrap().id, LEADER);
     // The voter retries its update, which is rejected while the addition is in progress.
     let update = quorum.update(&update_voter(key(2)));
-    assert_eq!(quorum.code(update), Some(ErrorCode::RequestTimedOut));
-    let _ = quorum.probed(SUPPORTED);
+    assert_eq!(quorum.error_code(update), Some(ErrorCode::RequestTimedOut));
+    let _ = quorum.complete_probe(SUPPORTED);
     quorum.catch_up(key(2));
     quorum.catch_up(key(3));
-    assert_eq!((quorum.code(add), quorum.voter_ids()), (Some(ErrorCode::None), vec![1, 2, 3, 4]));
+    assert_eq!((quorum.error_code(add), quorum.voter_ids()), (Some(ErrorCode::None), vec![1, 2, 3, 4]));
 }
 
 #[test]
 fn consecutive_updates_block_only_one_removal() {
     let mut quorum = Quorum::caught_up([1, 2, 3]);
     quorum.update(&update_voter(key(2)));
-    let refused = quorum.remove_key(key(3));
-    assert_eq!(quorum.code(refused), Some(ErrorCode::RequestTimedOut));
+    let rejected = quorum.remove_replica(key(3));
+    assert_eq!(quorum.error_code(rejected), Some(ErrorCode::RequestTimedOut));
     quorum.advance(i64::from(REQUEST_TIMEOUT_MS));
     quorum.update(&update_voter(key(2)));
-    quorum.remove_key(key(3));
+    quorum.remove_replica(key(3));
     assert_eq!(quorum.voter_ids(), [1, 2]);
 }
 
 #[test]
-fn only_a_replicas_own_request_is_preempted_and_only_during_its_probe() {
+fn an_addition_is_preempted_only_if_it_is_an_auto_join_during_its_probe() {
     let join = AddVoter { acknowledge: Acknowledge::Appended, ..add_voter(key(4)) };
     for (add, has_response, is_preempted) in
         [(join.clone(), false, true), (join, true, false), (add_voter(key(4)), false, false)]
@@ -213,11 +213,11 @@ fn only_a_replicas_own_request_is_preempted_and_only_during_its_probe() {
         quorum.catch_up(key(4));
         quorum.add(&add);
         if has_response {
-            let _ = quorum.probed(SUPPORTED);
+            let _ = quorum.complete_probe(SUPPORTED);
         }
-        quorum.remove_key(key(3));
+        quorum.remove_replica(key(3));
         quorum.advance(1);
-        quorum.remove_key(key(3));
+        quorum.remove_replica(key(3));
         assert_eq!(!quorum.voter_ids().contains(&3), is_preempted, "{add:?}, {has_response}");
     }
 }

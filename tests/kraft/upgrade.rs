@@ -1,6 +1,6 @@
 //! The upgrade from static voters (`kraft.version` 0) to voters in the log (KAFKA-16538).
 
-use crate::quorum::{EPOCH, LEADER, Quorum, SUPPORTED, key, on_disk, update_voter, voter, voters};
+use crate::quorum::{EPOCH, LEADER, Quorum, SUPPORTED, key, key_on_disk, update_voter, voter, voters};
 use crate::seed::cases;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::log::{ControlRecord, LogVoters};
@@ -31,8 +31,8 @@ impl Quorum {
     fn collect_update(&mut self, id: i32) {
         let end = self.end;
         let request = self.update(&update_voter(key(id)));
-        let _ = self.probed(SUPPORTED);
-        assert_eq!(self.code(request), Some(ErrorCode::None));
+        let _ = self.complete_probe(SUPPORTED);
+        assert_eq!(self.error_code(request), Some(ErrorCode::None));
         assert_eq!(self.end, end, "nothing is written");
         assert!(!self.is_pending());
     }
@@ -101,7 +101,7 @@ fn run(mut quorum: Quorum, committed: &mut i64, step: &Step) -> Quorum {
             let sent = quorum.probes.len();
             quorum.update(&update_voter(key(*id)));
             if quorum.probes.len() > sent {
-                let _ = quorum.probed(SUPPORTED);
+                let _ = quorum.complete_probe(SUPPORTED);
             }
         }
         Step::Upgrade { level, mode } => {
@@ -113,13 +113,13 @@ fn run(mut quorum: Quorum, committed: &mut i64, step: &Step) -> Quorum {
         }
         Step::Add { id } => {
             let sent = quorum.probes.len();
-            quorum.add_key(key(*id));
+            quorum.add_replica(key(*id));
             if quorum.probes.len() > sent {
-                let _ = quorum.probed(SUPPORTED);
+                let _ = quorum.complete_probe(SUPPORTED);
             }
         }
         Step::Remove { id } => {
-            quorum.remove_key(key(*id));
+            quorum.remove_replica(key(*id));
         }
         Step::Fetch { id } => quorum.catch_up(key(*id)),
         Step::Append => quorum.append(),
@@ -156,62 +156,62 @@ fn voter_updates_are_collected_and_then_written_with_kraft_version() {
     let pending = quorum.queued.clone();
     quorum.queued.clear();
     let request = quorum.update(&update_voter(key(2)));
-    let _ = quorum.probed(SUPPORTED);
+    let _ = quorum.complete_probe(SUPPORTED);
     assert_eq!(quorum.response_to(request).result, Err(ChangeError::UpgradeUnderWay));
-    assert_eq!(quorum.code(request), Some(ErrorCode::RequestTimedOut));
-    let request = quorum.add_key(key(4));
-    assert_eq!(quorum.code(request), Some(ErrorCode::UnsupportedVersion));
+    assert_eq!(quorum.error_code(request), Some(ErrorCode::RequestTimedOut));
+    let request = quorum.add_replica(key(4));
+    assert_eq!(quorum.error_code(request), Some(ErrorCode::UnsupportedVersion));
 
     // The upgrade takes effect with the append, and is then committed.
     quorum.queued = pending;
     quorum.append();
     assert_eq!(quorum.log.kraft_version(), KRaftVersion::V1);
     assert_eq!(*quorum.leader.voters(), voters([1, 2, 3]));
-    let request = quorum.remove_key(key(3));
-    assert_eq!(quorum.code(request), Some(ErrorCode::RequestTimedOut));
+    let request = quorum.remove_replica(key(3));
+    assert_eq!(quorum.error_code(request), Some(ErrorCode::RequestTimedOut));
     quorum.catch_up(key(2));
     let downgrade = quorum.upgrade_to(EPOCH, KRaftVersion::V0, UpgradeMode::Apply);
     assert_eq!(downgrade.unwrap_err().code(), ErrorCode::InvalidUpdateVersion);
     let request = quorum.update(&UpdateVoter { max_version: 0, ..update_voter(key(2)) });
-    let _ = quorum.probed(ProbeOutcome::Supports(Some(SupportedVersions::ONLY_V0)));
-    assert_eq!(quorum.code(request), Some(ErrorCode::InvalidRequest));
-    let request = quorum.update(&update_voter(on_disk(2, 9)));
-    let _ = quorum.probed(SUPPORTED);
-    assert_eq!(quorum.code(request), Some(ErrorCode::VoterNotFound));
+    let _ = quorum.complete_probe(ProbeOutcome::Supports(Some(SupportedVersions::ONLY_V0)));
+    assert_eq!(quorum.error_code(request), Some(ErrorCode::InvalidRequest));
+    let request = quorum.update(&update_voter(key_on_disk(2, 9)));
+    let _ = quorum.complete_probe(SUPPORTED);
+    assert_eq!(quorum.error_code(request), Some(ErrorCode::VoterNotFound));
 
     // An update goes to the log now.
     let end = quorum.end;
     let request = quorum.update(&update_voter(key(2)));
-    let _ = quorum.probed(SUPPORTED);
-    assert_eq!((quorum.code(request), quorum.end), (Some(ErrorCode::None), end + 1));
+    let _ = quorum.complete_probe(SUPPORTED);
+    assert_eq!((quorum.error_code(request), quorum.end), (Some(ErrorCode::None), end + 1));
 }
 
 #[test]
 fn at_kraft_version_0_an_update_replaces_the_directory_id() {
     let mut quorum = Quorum::static_caught_up([1, 2]);
     quorum.collect_update(2);
-    let request = quorum.update(&update_voter(on_disk(2, 5)));
-    let _ = quorum.probed(SUPPORTED);
-    assert_eq!(quorum.code(request), Some(ErrorCode::None));
+    let request = quorum.update(&update_voter(key_on_disk(2, 5)));
+    let _ = quorum.complete_probe(SUPPORTED);
+    assert_eq!(quorum.error_code(request), Some(ErrorCode::None));
     let collected = quorum.leader.volatile_voters().unwrap();
-    assert!(collected.is_voter(&on_disk(2, 5)));
+    assert!(collected.is_voter(&key_on_disk(2, 5)));
     assert!(!collected.is_voter(&key(2)));
-    assert!(collected.is_voter(&key(1)), "the leader knows itself");
+    assert!(collected.is_voter(&key(1)), "the leader's own key is included");
     // A replica that is not configured is not a voter.
     let request = quorum.update(&update_voter(key(3)));
-    let _ = quorum.probed(SUPPORTED);
-    assert_eq!(quorum.code(request), Some(ErrorCode::VoterNotFound));
+    let _ = quorum.complete_probe(SUPPORTED);
+    assert_eq!(quorum.error_code(request), Some(ErrorCode::VoterNotFound));
 }
 
 #[test]
-fn an_update_whose_voter_responds_after_the_upgrade_is_refused() {
+fn an_update_whose_probe_completes_after_the_upgrade_is_rejected() {
     let mut quorum = Quorum::static_caught_up([1, 2]);
     quorum.collect_update(2);
-    let request = quorum.update(&update_voter(on_disk(2, 5)));
+    let request = quorum.update(&update_voter(key_on_disk(2, 5)));
     assert_eq!(quorum.upgrade(EPOCH, UpgradeMode::Apply), Ok(true));
     let queued = std::mem::take(&mut quorum.queued);
-    let _ = quorum.probed(SUPPORTED);
-    assert_eq!(quorum.code(request), Some(ErrorCode::RequestTimedOut));
+    let _ = quorum.complete_probe(SUPPORTED);
+    assert_eq!(quorum.error_code(request), Some(ErrorCode::RequestTimedOut));
     quorum.queued = queued;
     quorum.append();
     assert!(quorum.log.voters().is_voter(&key(2)));

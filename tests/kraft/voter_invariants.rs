@@ -1,6 +1,6 @@
 //! The invariants of voter sets, their encoding and their history: one test per invariant.
 
-use crate::quorum::{on_disk, voters};
+use crate::quorum::{key_on_disk, voters};
 use crate::seed::cases;
 use kafka_coordination::Timestamp;
 use kafka_coordination::kraft::format::{DynamicVoter, DynamicVoters};
@@ -18,7 +18,7 @@ const CASES: u32 = 300;
 
 fn replica() -> impl Strategy<Value = ReplicaKey> {
     (0..6, 0..3_u32).prop_map(|(id, disk)| {
-        if disk == 0 { ReplicaKey::without_directory(id) } else { on_disk(id, disk) }
+        if disk == 0 { ReplicaKey::without_directory(id) } else { key_on_disk(id, disk) }
     })
 }
 
@@ -160,9 +160,9 @@ proptest! {
         for (value, step) in steps.into_iter().enumerate() {
             match step {
                 Step::Add { offset } => {
-                    let fits = offset >= -1 && list.iter().all(|&(at, _)| at < offset);
-                    prop_assert_eq!(history.add_at(offset, value).is_ok(), fits);
-                    if fits {
+                    let is_valid = offset >= -1 && list.iter().all(|&(at, _)| at < offset);
+                    prop_assert_eq!(history.add_at(offset, value).is_ok(), is_valid);
+                    if is_valid {
                         list.push((offset, value));
                     }
                 }
@@ -196,8 +196,8 @@ proptest! {
         let before = history.clone();
         history.truncate_old_entries(start);
         for offset in start..45 {
-            let held = before.value_at_or_before(offset);
-            prop_assert_eq!(history.value_at_or_before(offset), held);
+            let expected = before.value_at_or_before(offset);
+            prop_assert_eq!(history.value_at_or_before(offset), expected);
         }
     }
 }
@@ -263,14 +263,14 @@ impl Log {
     }
 
     /// Feeds `control_log` the snapshot and batches that it asks for, up to offset `end`.
-    fn read(&self, machine: &mut ControlLog, end: i64) {
+    fn read(&self, control_log: &mut ControlLog, end: i64) {
         let latest = self.snapshots.last_key_value();
         let latest = latest.map(|(&end, _)| OffsetAndEpoch::new(end, i32::from(end > 0)));
         loop {
-            match machine.next_read(latest, self.start, end) {
+            match control_log.next_read(latest, self.start, end) {
                 NextRead::Nothing => return,
                 NextRead::Snapshot(id) => {
-                    machine.load_snapshot(id.offset, self.snapshots[&id.offset].clone()).unwrap();
+                    control_log.load_snapshot(id.offset, self.snapshots[&id.offset].clone()).unwrap();
                 }
                 NextRead::Log { from } => {
                     let mut base_offset = self.start;
@@ -278,10 +278,10 @@ impl Log {
                         if base_offset == from {
                             match batch {
                                 Batch::Data { records } => {
-                                    machine.on_data(from, from + records - 1).unwrap();
+                                    control_log.on_data(from, from + records - 1).unwrap();
                                 }
                                 Batch::Control(records) => {
-                                    machine.on_control_batch(from, records).unwrap();
+                                    control_log.on_control_batch(from, records).unwrap();
                                 }
                             }
                             break;
@@ -295,9 +295,9 @@ impl Log {
 
     /// Returns a new `ControlLog` that has read the whole log.
     fn fresh(&self) -> ControlLog {
-        let mut machine = ControlLog::new(voters([9]));
-        self.read(&mut machine, self.end());
-        machine
+        let mut control_log = ControlLog::new(voters([9]));
+        self.read(&mut control_log, self.end());
+        control_log
     }
 }
 
@@ -334,14 +334,14 @@ proptest! {
     ) {
         let mut log = Log::default();
         log.snapshots.extend(bootstrap.map(|records| (0, records)));
-        let mut machine = log.fresh();
+        let mut control_log = log.fresh();
         for event in events {
             match event {
                 Event::Append(batches) => log.batches.extend(batches),
                 Event::Truncate { below_end } => {
                     let end = log.truncate((log.end() - below_end).max(log.start));
-                    machine.truncate_to(end);
-                    prop_assert!(machine.next_offset() <= end);
+                    control_log.truncate_to(end);
+                    prop_assert!(control_log.next_offset() <= end);
                 }
                 Event::Install { beyond_end, records } => {
                     let end = log.end() + beyond_end;
@@ -349,9 +349,9 @@ proptest! {
                     log = Log { start: end, batches: Vec::new(), snapshots };
                 }
             }
-            log.read(&mut machine, log.end());
-            prop_assert_eq!(machine.next_offset(), log.end());
-            prop_assert_eq!(&machine, &log.fresh());
+            log.read(&mut control_log, log.end());
+            prop_assert_eq!(control_log.next_offset(), log.end());
+            prop_assert_eq!(&control_log, &log.fresh());
         }
     }
 
@@ -362,14 +362,14 @@ proptest! {
     ) {
         let mut log = Log { batches, ..Log::default() };
         log.snapshots.extend(bootstrap.map(|records| (0, records)));
-        let mut machine = ControlLog::new(voters([9]));
+        let mut control_log = ControlLog::new(voters([9]));
         let mut end = 0;
         for batch in &log.batches {
-            log.read(&mut machine, end);
+            log.read(&mut control_log, end);
             end += batch.records();
         }
-        log.read(&mut machine, end);
-        prop_assert_eq!(machine, log.fresh());
+        log.read(&mut control_log, end);
+        prop_assert_eq!(control_log, log.fresh());
     }
 
     #[test]
@@ -377,7 +377,7 @@ proptest! {
         batches in prop::collection::vec(batch(), 0..12),
     ) {
         let log = Log { batches, ..Log::default() };
-        let machine = log.fresh();
+        let control_log = log.fresh();
         let (mut offset, mut known, mut level) = (0, None, KRaftVersion::V0);
         for batch in &log.batches {
             let records = match batch {
@@ -390,11 +390,11 @@ proptest! {
                     ControlRecord::KRaftVersion(version) => level = version,
                     _ => {}
                 }
-                prop_assert_eq!(machine.voters_at(offset), Ok(known.as_ref()));
-                prop_assert_eq!(machine.kraft_version_at(offset), Ok(level));
+                prop_assert_eq!(control_log.voters_at(offset), Ok(known.as_ref()));
+                prop_assert_eq!(control_log.kraft_version_at(offset), Ok(level));
                 offset += 1;
             }
         }
-        prop_assert!(machine.voters_at(offset).is_err());
+        prop_assert!(control_log.voters_at(offset).is_err());
     }
 }

@@ -1,6 +1,6 @@
 //! Voters: keys, endpoints and voter sets.
 
-use crate::quorum::{key, listener, on_disk, voter, voters};
+use crate::quorum::{key, listener, key_on_disk, voter, voters};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::voters::{
     DirectoryId, Endpoint, Endpoints, KRaftVersion, ParseDirectoryIdError, ReplicaKey,
@@ -62,7 +62,7 @@ fn new_directory_ids_are_random_uuids_that_do_not_start_with_a_dash() {
 }
 
 #[test]
-fn a_broken_generator_still_gives_a_directory_id() {
+fn a_constant_random_generator_still_yields_a_valid_directory_id() {
     /// Always generates the bits that make an id start with `-`.
     struct Dashes;
     impl kafka_coordination::Random for Dashes {
@@ -84,23 +84,23 @@ fn hosts_are_compared_as_case_insensitive_strings() {
 #[test]
 fn adding_rejects_a_duplicate_id() {
     let three = voters([1, 2, 3]);
-    let other_disk = VoterNode { key: on_disk(2, 9), ..voter(2) };
-    for again in [voter(2), other_disk] {
-        let error = three.add_voter(again.clone()).unwrap_err();
-        assert_eq!(error, VoterChangeError::Duplicate { key: again.key, voter: key(2) });
+    let other_disk = VoterNode { key: key_on_disk(2, 9), ..voter(2) };
+    for duplicate in [voter(2), other_disk] {
+        let error = three.add_voter(duplicate.clone()).unwrap_err();
+        assert_eq!(error, VoterChangeError::Duplicate { key: duplicate.key, voter: key(2) });
         assert_eq!(error.code(), ErrorCode::DuplicateVoter);
     }
     assert_eq!(three.add_voter(voter(4)), Ok(voters([1, 2, 3, 4])));
 }
 
 #[test]
-fn removing_refuses_an_unknown_voter_and_the_last_one() {
+fn removing_rejects_an_unknown_voter_and_the_last_voter() {
     let three = voters([1, 2, 3]);
-    for (who, present) in
-        [(ReplicaKey::without_directory(4), None), (key(4), None), (on_disk(3, 9), Some(key(3)))]
+    for (replica, present) in
+        [(ReplicaKey::without_directory(4), None), (key(4), None), (key_on_disk(3, 9), Some(key(3)))]
     {
-        let error = three.remove_voter(&who).unwrap_err();
-        assert_eq!(error, VoterChangeError::NotFound { key: who, voter: present });
+        let error = three.remove_voter(&replica).unwrap_err();
+        assert_eq!(error, VoterChangeError::NotFound { key: replica, voter: present });
         assert_eq!(error.code(), ErrorCode::VoterNotFound);
     }
     assert_eq!(three.remove_voter(&key(3)), Ok(voters([1, 2])));

@@ -14,9 +14,9 @@ fn end_quorum_epoch(host: &mut Host, leader_id: i32, epoch: i32) {
 
 /// An election costs each voter one fsync, which precedes every outgoing message.
 #[test]
-fn a_vote_of_a_later_epoch_is_made_durable_once() {
+fn a_vote_in_a_later_epoch_is_persisted_in_one_write() {
     let mut leader = Host::leader();
-    leader.serve(&FetchRecordsRequest {
+    leader.serve_fetch(&FetchRecordsRequest {
         high_watermark: KnownHighWatermark::Unsupported,
         ..fetch_request(3, (13, 6), 6)
     });
@@ -27,7 +27,7 @@ fn a_vote_of_a_later_epoch_is_made_durable_once() {
         log_end: OffsetAndEpoch::new(13, 6),
         is_pre_vote: false,
     };
-    for (mut host, claimed) in [(Host::unattached(), 0), (Host::follower(), 0), (leader, 1)] {
+    for (mut host, delayed_fetches) in [(Host::unattached(), 0), (Host::follower(), 0), (leader, 1)] {
         host.tick();
         host.effects.clear();
         host.handle_vote_request(&request);
@@ -39,17 +39,17 @@ fn a_vote_of_a_later_epoch_is_made_durable_once() {
             matches!(effect, ReplicaEffect::Reply { .. } | ReplicaEffect::LeaderChanged { .. })
         };
         assert!(others.iter().all(is_outgoing), "{others:?}");
-        assert_eq!(others.len(), claimed + 2, "the vote, and that the leader has gone");
+        assert_eq!(others.len(), delayed_fetches + 2, "the vote response and the leader change");
     }
 }
 
 /// hashicorp/raft 609: a node that kept requesting votes kept all others from starting an election.
 #[test]
-fn pre_votes_delay_no_election() {
+fn granting_a_pre_vote_resets_no_timeout() {
     let mut host = Host::unattached();
     for ms in [0, 600, 399] {
         host.advance(ms);
-        assert!(host.grants(2, 5, (10, 4), true));
+        assert!(host.grants_vote(2, 5, (10, 4), true));
     }
     assert_eq!(host.role_and_epoch(), (ReplicaRole::Unattached, 5));
     host.advance(1);
@@ -57,14 +57,14 @@ fn pre_votes_delay_no_election() {
 
     let mut host = Host::follower();
     host.advance(1_999);
-    assert!(host.grants(3, 5, (10, 4), true));
+    assert!(host.grants_vote(3, 5, (10, 4), true));
     host.advance(1);
     assert_eq!(host.role_and_epoch(), (ReplicaRole::Prospective, 5));
 
     // A granted vote does reset the election timeout.
     let mut host = Host::unattached();
     host.advance(600);
-    assert!(host.grants(2, 5, (10, 4), false));
+    assert!(host.grants_vote(2, 5, (10, 4), false));
     host.advance(999);
     assert_eq!(host.role_and_epoch(), (ReplicaRole::Unattached, 5));
     host.advance(1);
@@ -74,46 +74,46 @@ fn pre_votes_delay_no_election() {
 /// KAFKA-20895: a follower that had fetched rejected pre-votes although its leader had resigned.
 #[test]
 fn pre_votes_are_granted_after_the_leader_has_resigned() {
-    let election = ElectionState::with_elected_leader(5, 2, None, []).expect("an id");
+    let election = ElectionState::with_elected_leader(5, 2, None, []).expect("valid id");
     let mut host = Host::start(config(), storage(&[1, 2, 3, 4, 5], &[(9, 4)], election));
     host.fetch(2, empty_fetch_response(None));
-    assert!(!host.grants(3, 5, (10, 4), true), "it has fetched");
+    assert!(!host.grants_vote(3, 5, (10, 4), true), "it has fetched");
     // `EndQuorumEpoch` is ignored from a non-leader, and for an earlier epoch.
     end_quorum_epoch(&mut host, 4, 5);
     end_quorum_epoch(&mut host, 2, 4);
-    assert!(!host.grants(3, 5, (10, 4), true));
+    assert!(!host.grants_vote(3, 5, (10, 4), true));
 
     end_quorum_epoch(&mut host, 2, 5);
-    assert!(host.grants(3, 5, (10, 4), true));
-    assert!(!host.grants(3, 5, (9, 4), true));
+    assert!(host.grants_vote(3, 5, (10, 4), true));
+    assert!(!host.grants_vote(3, 5, (9, 4), true));
     // As the second of four successors, it waits an eighth of the maximum election backoff.
     host.advance(124);
     assert_eq!(host.role_and_epoch(), (ReplicaRole::Follower, 5));
 
     host.begin_quorum_epoch(3, 6);
     host.fetch(3, empty_fetch_response(None));
-    assert!(!host.grants(4, 6, (10, 4), true), "the new leader is defended");
+    assert!(!host.grants_vote(4, 6, (10, 4), true), "it has fetched from the new leader");
 }
 
 /// When the leader is gone, an election may need the pre-vote of a replica that does not yet know
 /// that it is a voter.
 #[test]
 fn an_observer_grants_pre_votes_after_its_fetch_timeout() {
-    let election = ElectionState::with_elected_leader(5, 2, None, []).expect("an id");
+    let election = ElectionState::with_elected_leader(5, 2, None, []).expect("valid id");
     let mut host = Host::start(config(), storage(&[2, 3], &[(9, 4)], election));
     host.fetch(2, empty_fetch_response(None));
     host.advance(1_999);
-    assert!(!host.grants(3, 5, (10, 4), true));
+    assert!(!host.grants_vote(3, 5, (10, 4), true));
     host.advance(1);
-    assert!(host.grants(3, 5, (10, 4), true));
-    assert!(!host.grants(3, 5, (9, 4), true));
-    assert!(!host.grants(3, 5, (10, 4), false), "this epoch has its leader");
+    assert!(host.grants_vote(3, 5, (10, 4), true));
+    assert!(!host.grants_vote(3, 5, (9, 4), true));
+    assert!(!host.grants_vote(3, 5, (10, 4), false), "this epoch has its leader");
     assert_eq!(host.role_and_epoch(), (ReplicaRole::Follower, 5));
 }
 
 /// The response does not reveal whether the receiver would have granted the vote.
 #[test]
-fn a_pre_vote_meant_for_another_replica_is_refused() {
+fn a_pre_vote_with_another_voter_key_is_rejected() {
     let mut host = Host::unattached();
     let request = VoteRequest {
         voter: Some(key(2)),
@@ -132,12 +132,12 @@ fn a_replica_that_shuts_down_still_votes() {
     let mut host = Host::unattached();
     host.replica.shut_down(5_000, host.now);
     host.tick();
-    assert!(host.grants(3, 6, (10, 4), true));
-    assert!(host.grants(3, 6, (10, 4), false));
+    assert!(host.grants_vote(3, 6, (10, 4), true));
+    assert!(host.grants_vote(3, 6, (10, 4), false));
     let mut host = Host::leader();
     host.replica.shut_down(5_000, host.now);
     host.tick();
-    assert!(host.grants(3, 7, (13, 6), false));
+    assert!(host.grants_vote(3, 7, (13, 6), false));
 }
 
 #[test]
@@ -156,6 +156,6 @@ fn a_vote_is_durable_before_its_response() {
     let persisted = index(
         |effect| matches!(effect, ReplicaEffect::Persist(persist) if persist.election.voted_key() == Some(key(2))),
     );
-    let answered = index(|effect| matches!(effect, ReplicaEffect::Reply { .. }));
-    assert!(persisted.is_some() && persisted < answered, "{:?}", host.effects);
+    let responded = index(|effect| matches!(effect, ReplicaEffect::Reply { .. }));
+    assert!(persisted.is_some() && persisted < responded, "{:?}", host.effects);
 }

@@ -6,15 +6,15 @@ use kafka_coordination::kraft::message::{Answer, PartitionAnswer, Request, Respo
 use kafka_coordination::kraft::{ElectionState, ReplicaConfig, ReplicaRole};
 
 /// The number of calls at one instant after which a replica counts as spinning.
-const CALLS: usize = 20;
+const MAX_CALLS_AT_ONCE: usize = 20;
 
 /// Every combination of a replica's timeouts, from zero up.
 fn short_timeouts() -> impl Iterator<Item = ReplicaConfig> {
-    let few = [0, 1, 2, 1_000];
-    let choices = few.into_iter().flat_map(move |election| {
-        let of_fetch = few.into_iter().map(move |fetch| (election, fetch));
+    let timeouts = [0, 1, 2, 1_000];
+    let choices = timeouts.into_iter().flat_map(move |election| {
+        let of_fetch = timeouts.into_iter().map(move |fetch| (election, fetch));
         of_fetch.flat_map(move |(election, fetch)| {
-            few.into_iter().map(move |request| (election, fetch, request))
+            timeouts.into_iter().map(move |request| (election, fetch, request))
         })
     });
     choices.map(|(election, fetch, request)| {
@@ -31,7 +31,7 @@ fn short_timeouts() -> impl Iterator<Item = ReplicaConfig> {
 }
 
 /// Grants every vote request that was sent.
-fn grant(host: &mut Host) {
+fn grant_votes(host: &mut Host) {
     for (correlation, _, request) in host.sent() {
         let Request::Vote(vote) = request else { continue };
         let (error, leader_id) = (ErrorCode::None, None);
@@ -43,22 +43,22 @@ fn grant(host: &mut Host) {
 
 /// Runs the timers for some time. Returns the roles that the replica had.
 fn run_timers(mut host: Host, is_elected: bool) -> Vec<ReplicaRole> {
-    let mut kinds = Vec::new();
+    let mut roles = Vec::new();
     for _ in 0..50 {
         let mut calls = 0;
         while host.replica.next_deadline().is_some_and(|deadline| deadline <= host.now) {
             host.tick();
             if is_elected {
-                grant(&mut host);
+                grant_votes(&mut host);
             }
-            kinds.push(host.replica.role());
+            roles.push(host.replica.role());
             calls += 1;
-            assert!(calls < CALLS, "{:?}: {:?}", host.replica.config(), host.replica.inspect());
+            assert!(calls < MAX_CALLS_AT_ONCE, "{:?}: {:?}", host.replica.config(), host.replica.inspect());
         }
         host.now = host.now.saturating_add(1);
     }
     assert_eq!(host.replica.fatal(), None);
-    kinds
+    roles
 }
 
 #[test]
@@ -68,8 +68,8 @@ fn replicas_with_zero_timeouts_do_not_spin_in_any_role() {
         for voters in voters {
             for election in [
                 ElectionState::with_unknown_leader(5, []),
-                ElectionState::with_elected_leader(5, 1, None, []).expect("an id"),
-                ElectionState::with_elected_leader(5, 2, None, []).expect("an id"),
+                ElectionState::with_elected_leader(5, 1, None, []).expect("valid id"),
+                ElectionState::with_elected_leader(5, 2, None, []).expect("valid id"),
             ] {
                 for is_elected in [false, true] {
                     let storage = storage(voters, &[(9, 4)], election.clone());
@@ -88,7 +88,7 @@ fn a_leader_with_a_zero_fetch_timeout_announces_itself_and_does_not_spin() {
         config.quorum.fetch_timeout_ms = fetch_timeout_ms;
         let election = ElectionState::with_unknown_leader(5, []);
         let host = Host::start(config, storage(&[1, 2, 3], &[(9, 4)], election));
-        let kinds = run_timers(host, true);
-        assert!(kinds.contains(&ReplicaRole::Leader), "{fetch_timeout_ms}: {kinds:?}");
+        let roles = run_timers(host, true);
+        assert!(roles.contains(&ReplicaRole::Leader), "{fetch_timeout_ms}: {roles:?}");
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::model::Fault;
 use crate::replica::{Change, Log, Replica, log};
-use crate::universe::{bits, endpoints, key, voter_set};
+use crate::fixtures::{bits, endpoints, key, voter_set};
 use kafka_coordination::kraft::voter_changes::{
     PendingChange, Progress, Situation, check_add, decide_add, decide_remove,
 };
@@ -11,12 +11,12 @@ use kafka_coordination::kraft::voters::SupportedVersions;
 impl Replica {
     /// Like [`change`](Self::change), but omits the rule `fault` by passing a falsified state to
     /// the crate's checks.
-    pub(crate) fn change_without(&mut self, fault: Fault, change: Change, committed: &Log) -> bool {
+    pub(crate) fn change_with_fault(&mut self, fault: Fault, change: Change, committed: &Log) -> bool {
         let (mut offset, voters) = self.voters();
-        let Some(leading) = &mut self.leading else { return false };
+        let Some(leader_state) = &mut self.leader_state else { return false };
         let mut pending =
-            if leading.queued.is_some() { PendingChange::Yes } else { PendingChange::No };
-        let mut high_watermark = leading.leader.high_watermark();
+            if leader_state.queued.is_some() { PendingChange::Yes } else { PendingChange::No };
+        let mut high_watermark = leader_state.leader.high_watermark();
         match fault {
             Fault::ChangesBeforeItsFirstCommit => {
                 // The highest high watermark that the leader can have learned as a follower.
@@ -28,7 +28,7 @@ impl Replica {
             Fault::ChangesUncommittedVoters => {
                 offset = 0;
             }
-            Fault::ForgetsQueuedRecords => pending = PendingChange::No,
+            Fault::IgnoresQueuedRecords => pending = PendingChange::No,
             Fault::None => {}
         }
         let set = voter_set(voters);
@@ -41,9 +41,9 @@ impl Replica {
             Change::Remove(id) => decide_remove(&situation, &key(id)),
         };
         let Ok(decided) = decided else { return false };
-        self.write();
-        let Some(leading) = &mut self.leading else { return false };
-        leading.queued = Some(bits(&decided));
+        self.append_queued();
+        let Some(leader_state) = &mut self.leader_state else { return false };
+        leader_state.queued = Some(bits(&decided));
         true
     }
 }

@@ -23,7 +23,7 @@ mod model;
 mod properties;
 mod replica;
 mod symmetry;
-mod universe;
+mod fixtures;
 
 use model::{Bounds, Fault};
 use stateright::{Checker, HasDiscoveries, Model};
@@ -32,7 +32,7 @@ use std::io::Write;
 
 /// Visits every state within the bounds. Fewer than `min_states` states means that the model has
 /// lost transitions.
-fn explore(bounds: Bounds, recorded: usize) {
+fn explore(bounds: Bounds, min_states: usize) {
     let checker = bounds.checker().threads(2).spawn_bfs().join();
     let states = checker.unique_state_count();
     // Written directly to stderr, because the test harness captures the output of a passing test.
@@ -40,7 +40,7 @@ fn explore(bounds: Bounds, recorded: usize) {
     writeln!(out, "exploration: {states} states within {bounds:?}").unwrap();
     assert!(checker.is_done());
     checker.assert_properties();
-    assert!(states >= recorded, "{states} of {recorded} states");
+    assert!(states >= min_states, "{states} of {min_states} states");
 }
 
 /// Returns the names of the invariants that are violated first when leaders omit a rule.
@@ -53,25 +53,25 @@ fn violated_invariants(bounds: Bounds) -> BTreeSet<&'static str> {
 }
 
 #[test]
-fn five_replicas_three_changes_and_an_election_meanwhile() {
+fn five_replicas_three_changes_and_a_concurrent_election() {
     let fault = Fault::None;
     explore(Bounds { replicas: 5, voters: 3, epochs: 2, requests: 3, fault }, 165_725);
 }
 
 #[test]
-fn five_replicas_two_changes_and_two_elections_meanwhile() {
+fn five_replicas_two_changes_and_two_concurrent_elections() {
     let fault = Fault::None;
     explore(Bounds { replicas: 5, voters: 3, epochs: 3, requests: 2, fault }, 104_929);
 }
 
 #[test]
-fn four_voters_two_changes_and_two_elections_meanwhile() {
+fn four_voters_two_changes_and_two_concurrent_elections() {
     let fault = Fault::None;
     explore(Bounds { replicas: 4, voters: 4, epochs: 3, requests: 2, fault }, 44_253);
 }
 
 #[test]
-fn three_replicas_three_changes_and_two_elections_meanwhile() {
+fn three_replicas_three_changes_and_two_concurrent_elections() {
     let fault = Fault::None;
     explore(Bounds { replicas: 3, voters: 3, epochs: 3, requests: 3, fault }, 16_428);
 }
@@ -80,24 +80,24 @@ fn three_replicas_three_changes_and_two_elections_meanwhile() {
 #[test]
 fn a_leader_that_changes_voters_before_its_first_commit_is_found() {
     let fault = Fault::ChangesBeforeItsFirstCommit;
-    let broken =
+    let violated =
         violated_invariants(Bounds { replicas: 4, voters: 4, epochs: 3, requests: 2, fault });
-    assert!(broken.contains("what is committed stays"), "{broken:?}");
+    assert!(violated.contains("no committed record is lost"), "{violated:?}");
 }
 
 #[test]
 fn a_leader_that_changes_uncommitted_voters_is_found() {
     let fault = Fault::ChangesUncommittedVoters;
-    let broken =
+    let violated =
         violated_invariants(Bounds { replicas: 4, voters: 3, epochs: 2, requests: 2, fault });
-    assert!(broken.contains("a log has one uncommitted voters record"), "{broken:?}");
+    assert!(violated.contains("at most one uncommitted voters record"), "{violated:?}");
 }
 
 /// Kafka's leader has this fault.
 #[test]
-fn a_leader_that_forgets_its_queued_record_is_found() {
-    let fault = Fault::ForgetsQueuedRecords;
-    let broken =
+fn a_leader_that_ignores_its_queued_record_is_found() {
+    let fault = Fault::IgnoresQueuedRecords;
+    let violated =
         violated_invariants(Bounds { replicas: 4, voters: 3, epochs: 2, requests: 2, fault });
-    assert!(broken.contains("a log has one uncommitted voters record"), "{broken:?}");
+    assert!(violated.contains("at most one uncommitted voters record"), "{violated:?}");
 }

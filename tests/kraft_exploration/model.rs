@@ -1,7 +1,7 @@
 //! The model of a quorum and its actions: elections, fetches, voter changes and crashes.
 
 use crate::replica::{Change, Log, Replica};
-use crate::universe::{REPLICAS, voter_set};
+use crate::fixtures::{REPLICAS, voter_set};
 use stateright::{Model, Property};
 use std::hash::{Hash, Hasher};
 
@@ -28,7 +28,7 @@ pub(crate) enum Fault {
     /// A leader changes voters while the latest voter set is uncommitted.
     ChangesUncommittedVoters,
     /// A record that is queued when its change times out is no longer tracked.
-    ForgetsQueuedRecords,
+    IgnoresQueuedRecords,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -52,22 +52,22 @@ pub(crate) enum Action {
     /// A leader accepts a voter change. A voter to be added first catches up with the leader.
     Change { leader: usize, change: Change },
     /// A leader appends its queued `VotersRecord`.
-    Write { leader: usize },
+    AppendQueued { leader: usize },
     /// A leader's change times out.
-    Expire { leader: usize },
+    TimeOut { leader: usize },
 }
 
 impl Quorum {
     pub(crate) fn leaders(&self) -> impl Iterator<Item = (usize, &Replica)> {
-        self.replicas.iter().enumerate().filter(|(_, replica)| replica.leading.is_some())
+        self.replicas.iter().enumerate().filter(|(_, replica)| replica.leader_state.is_some())
     }
 
     /// Extends the committed prefix, and flags a commit that conflicts with it.
     fn record_commits(&mut self) {
         for replica in &self.replicas {
-            let Some(leading) = &replica.leading else { continue };
-            let Some(mark) = leading.leader.high_watermark() else { continue };
-            let committed = &replica.log[..usize::try_from(mark).unwrap()];
+            let Some(leader_state) = &replica.leader_state else { continue };
+            let Some(high_watermark) = leader_state.leader.high_watermark() else { continue };
+            let committed = &replica.log[..usize::try_from(high_watermark).unwrap()];
             let common = committed.len().min(self.committed.len());
             self.has_lost_commit |= committed[..common] != self.committed[..common];
             if committed.len() > self.committed.len() {
@@ -96,11 +96,11 @@ impl Model for Bounds {
             self.elections(state, candidate, actions);
         }
         for (leader, replica) in state.leaders() {
-            let leading = replica.leading.as_ref().unwrap();
-            if leading.queued.is_some() {
+            let leader_state = replica.leader_state.as_ref().unwrap();
+            if leader_state.queued.is_some() {
                 // A timeout after the append makes no difference: the uncommitted record blocks the
                 // next change.
-                actions.extend([Action::Expire { leader }, Action::Write { leader }]);
+                actions.extend([Action::TimeOut { leader }, Action::AppendQueued { leader }]);
             }
             let (_, voters) = replica.voters();
             for other in (0..self.replicas).filter(|&other| other != leader) {
@@ -127,11 +127,11 @@ impl Model for Bounds {
                 let epoch = next_epoch(&state, granting);
                 for id in members(granting) {
                     state.replicas[id].epoch = epoch;
-                    state.replicas[id].leading = None;
+                    state.replicas[id].leader_state = None;
                 }
                 let candidate_log = &state.replicas[candidate].log;
                 state.has_lost_commit |= !candidate_log.starts_with(&state.committed);
-                state.replicas[candidate].lead(candidate, epoch);
+                state.replicas[candidate].become_leader(candidate, epoch);
             }
             Action::Fetch { replica, leader } => {
                 if !fetch(&mut state.replicas, replica, leader) {
@@ -149,9 +149,9 @@ impl Model for Bounds {
                 }
                 state.requests += 1;
             }
-            Action::Write { leader } => state.replicas[leader].write(),
-            Action::Expire { leader } => {
-                if !state.replicas[leader].expire() {
+            Action::AppendQueued { leader } => state.replicas[leader].append_queued(),
+            Action::TimeOut { leader } => {
+                if !state.replicas[leader].time_out() {
                     return None;
                 }
             }
@@ -192,7 +192,7 @@ impl Bounds {
         let replica = &mut state.replicas[leader];
         match self.fault {
             Fault::None => replica.change(change),
-            _ => replica.change_without(self.fault, change, &state.committed),
+            _ => replica.change_with_fault(self.fault, change, &state.committed),
         }
     }
 }
@@ -221,12 +221,12 @@ fn fetch(replicas: &mut [Replica], replica: usize, leader: usize) -> bool {
     }
     let before = follower.clone();
     if follower.epoch < epoch {
-        follower.leading = None;
+        follower.leader_state = None;
         follower.epoch = epoch;
     }
     follower.log = log;
     let is_changed = before != *follower;
-    let known = replicas[leader].known_end(replica);
+    let known = replicas[leader].known_end_offset(replica);
     replicas[leader].fetched(replica, end);
     is_changed || known != Some(end)
 }

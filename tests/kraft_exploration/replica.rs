@@ -1,7 +1,7 @@
 //! A replica of the model: its log, its epoch and, on a leader, the crate's `Leader` and
 //! `VoterChanges`.
 
-use crate::universe::{endpoints, key, listener, voter, voter_set};
+use crate::fixtures::{endpoints, key, listener, voter, voter_set};
 use kafka_coordination::Monotonic;
 use kafka_coordination::RequestId;
 use kafka_coordination::kraft::log::{ControlRecord, LogVoters};
@@ -28,11 +28,11 @@ pub(crate) type Log = Vec<Entry>;
 pub(crate) struct Replica {
     pub(crate) log: Log,
     pub(crate) epoch: u8,
-    pub(crate) leading: Option<Box<Leading>>,
+    pub(crate) leader_state: Option<Box<LeaderState>>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Leading {
+pub(crate) struct LeaderState {
     pub(crate) leader: Leader,
     pub(crate) changes: VoterChanges,
     /// The voter set of a `VotersRecord` that is queued for the log.
@@ -48,7 +48,7 @@ pub(crate) enum Change {
 
 impl Replica {
     pub(crate) fn new(voters: u8) -> Self {
-        Self { log: vec![Entry { epoch: 0, voters: Some(voters) }], epoch: 0, leading: None }
+        Self { log: vec![Entry { epoch: 0, voters: Some(voters) }], epoch: 0, leader_state: None }
     }
 
     pub(crate) fn end(&self) -> i64 {
@@ -69,7 +69,7 @@ impl Replica {
     }
 
     /// Becomes the leader of `epoch`.
-    pub(crate) fn lead(&mut self, id: usize, epoch: u8) {
+    pub(crate) fn become_leader(&mut self, id: usize, epoch: u8) {
         self.epoch = epoch;
         let (_, voters) = self.voters();
         let election = Election {
@@ -81,7 +81,7 @@ impl Replica {
             granting_voters: Vec::new(),
             fetch_timeout_ms: 1,
         };
-        self.leading = Some(Box::new(Leading {
+        self.leader_state = Some(Box::new(LeaderState {
             leader: Leader::new(election, NOW).unwrap(),
             changes: VoterChanges::new(ChangeConfig::new("cluster", listener())),
             queued: None,
@@ -93,40 +93,40 @@ impl Replica {
     fn append(&mut self, entry: Entry) -> bool {
         self.log.push(entry);
         let (end, voters) = (self.end(), voter_set(self.voters().1));
-        let Some(leading) = &mut self.leading else { return false };
-        let appended = leading.leader.appended(end, &voters).unwrap();
-        let flushed = leading.leader.flushed(end).unwrap();
+        let Some(leader_state) = &mut self.leader_state else { return false };
+        let appended = leader_state.leader.appended(end, &voters).unwrap();
+        let flushed = leader_state.leader.flushed(end).unwrap();
         self.report_high_watermark();
         appended.or(flushed).is_some()
     }
 
     /// Handles a fetch from `replica`, which has all records below `offset`.
     pub(crate) fn fetched(&mut self, replica: usize, offset: i64) {
-        let Some(leading) = &mut self.leading else { return };
-        if leading.leader.fetched(key(replica), offset, NOW).unwrap().is_some() {
+        let Some(leader_state) = &mut self.leader_state else { return };
+        if leader_state.leader.fetched(key(replica), offset, NOW).unwrap().is_some() {
             self.report_high_watermark();
         }
     }
 
     /// The log end offset of `replica`, as this leader knows it.
-    pub(crate) fn known_end(&self, replica: usize) -> Option<i64> {
-        self.leading.as_ref()?.leader.replica(&key(replica))?.end_offset()
+    pub(crate) fn known_end_offset(&self, replica: usize) -> Option<i64> {
+        self.leader_state.as_ref()?.leader.replica(&key(replica))?.end_offset()
     }
 
     /// Reports the high watermark to `VoterChanges`.
     fn report_high_watermark(&mut self) {
         let (offset, voters) = self.voters();
-        let (set, Some(leading)) = (voter_set(voters), &mut self.leading) else { return };
-        leading.changes.high_watermark_moved(&mut leading.leader, log(&set, offset));
-        while leading.changes.poll_effect().is_some() {}
+        let (set, Some(leader_state)) = (voter_set(voters), &mut self.leader_state) else { return };
+        leader_state.changes.high_watermark_moved(&mut leader_state.leader, log(&set, offset));
+        while leader_state.changes.poll_effect().is_some() {}
     }
 
     /// Starts a voter change, whose probe succeeds at once. Returns whether a record was queued.
     pub(crate) fn change(&mut self, change: Change) -> bool {
         let (offset, voters) = self.voters();
         let (end, set) = (self.end(), voter_set(voters));
-        let Some(leading) = &mut self.leading else { return false };
-        let Leading { leader, changes, queued } = leading.as_mut();
+        let Some(leader_state) = &mut self.leader_state else { return false };
+        let LeaderState { leader, changes, queued } = leader_state.as_mut();
         let log = log(&set, offset);
         let request = RequestId(0);
         match change {
@@ -156,7 +156,7 @@ impl Replica {
                         panic!("{records:?}")
                     };
                     assert_eq!(*queued, None, "two records are queued");
-                    *queued = Some(crate::universe::bits(voters));
+                    *queued = Some(crate::fixtures::bits(voters));
                     is_queued = true;
                     changes.appended(id, end, leader);
                 }
@@ -167,17 +167,17 @@ impl Replica {
     }
 
     /// Appends the queued `VotersRecord`, if there is one.
-    pub(crate) fn write(&mut self) {
-        let queued = self.leading.as_mut().and_then(|leading| leading.queued.take());
+    pub(crate) fn append_queued(&mut self) {
+        let queued = self.leader_state.as_mut().and_then(|leader_state| leader_state.queued.take());
         if let Some(voters) = queued {
             self.append(Entry { epoch: self.epoch, voters: Some(voters) });
         }
     }
 
     /// The change in progress times out. Returns whether there was one.
-    pub(crate) fn expire(&mut self) -> bool {
-        let Some(leading) = &mut self.leading else { return false };
-        let Leading { leader, changes, .. } = leading.as_mut();
+    pub(crate) fn time_out(&mut self) -> bool {
+        let Some(leader_state) = &mut self.leader_state else { return false };
+        let LeaderState { leader, changes, .. } = leader_state.as_mut();
         if changes.pending() == PendingChange::No {
             return false;
         }

@@ -2,15 +2,15 @@
 
 use crate::model::Quorum;
 use crate::replica::{Entry, Replica};
-use crate::universe::REPLICAS;
+use crate::fixtures::REPLICAS;
 use kafka_coordination::kraft::voter_changes::PendingChange;
 use std::sync::LazyLock;
 
 type Bytes = Vec<u8>;
 
 /// The permutations of `0..n`, for each `n`.
-static ORDERS: LazyLock<Vec<Vec<Vec<usize>>>> =
-    LazyLock::new(|| (0..=REPLICAS).map(orders).collect());
+static PERMUTATIONS: LazyLock<Vec<Vec<Vec<usize>>>> =
+    LazyLock::new(|| (0..=REPLICAS).map(permutations).collect());
 
 /// The smallest encoding of a state over all permutations that sort the replicas by `signature`.
 /// The initial voters and the initial observers are permuted separately.
@@ -20,28 +20,28 @@ pub(crate) fn canonical_encoding(state: &Quorum) -> Bytes {
     let signatures: Vec<_> = replicas.map(|(id, replica)| signature(id, replica)).collect();
     let (first, rest) = signatures.split_at(voters);
     let mut permutation = Vec::with_capacity(REPLICAS);
-    let mut least = None;
+    let mut smallest = None;
     for first in sorted(first) {
         for rest in sorted(rest) {
             permutation.clear();
             permutation.extend(first);
             permutation.extend(rest.iter().map(|id| voters + id));
             let encoding = encode(state, &permutation);
-            if least.as_ref().is_none_or(|least| encoding < *least) {
-                least = Some(encoding);
+            if smallest.as_ref().is_none_or(|smallest| encoding < *smallest) {
+                smallest = Some(encoding);
             }
         }
     }
-    least.unwrap()
+    smallest.unwrap()
 }
 
 /// The permutations that sort these signatures.
 fn sorted(signatures: &[Bytes]) -> impl Iterator<Item = &'static Vec<usize>> {
-    let orders = ORDERS[signatures.len()].iter();
-    orders.filter(|order| order.is_sorted_by(|&one, &next| signatures[one] <= signatures[next]))
+    let permutations = PERMUTATIONS[signatures.len()].iter();
+    permutations.filter(|order| order.is_sorted_by(|&one, &next| signatures[one] <= signatures[next]))
 }
 
-fn orders(count: usize) -> Vec<Vec<usize>> {
+fn permutations(count: usize) -> Vec<Vec<usize>> {
     let mut found = vec![Vec::new()];
     for next in 0..count {
         let insert = |order: &Vec<usize>| {
@@ -59,7 +59,7 @@ fn orders(count: usize) -> Vec<Vec<usize>> {
 
 /// A replica's state, independent of all replica ids.
 fn signature(id: usize, replica: &Replica) -> Bytes {
-    let mut out = vec![replica.epoch, u8::from(replica.leading.is_some())];
+    let mut out = vec![replica.epoch, u8::from(replica.leader_state.is_some())];
     for entry in &replica.log {
         let voters = entry.voters.map_or(0, |bits| {
             0x80 | (bits >> id & 1) << 3 | u8::try_from(bits.count_ones()).unwrap()
@@ -71,39 +71,39 @@ fn signature(id: usize, replica: &Replica) -> Bytes {
 
 /// The state, with replica `permutation[0]` as the first one, and so on.
 fn encode(state: &Quorum, permutation: &[usize]) -> Bytes {
-    let mut names = [0; REPLICAS];
-    for (name, &id) in permutation.iter().enumerate() {
-        names[id] = name;
+    let mut new_ids = [0; REPLICAS];
+    for (new_id, &id) in permutation.iter().enumerate() {
+        new_ids[id] = new_id;
     }
     let mut out = Vec::with_capacity(128);
     out.extend([state.requests, u8::from(state.has_lost_commit)]);
-    entries(&state.committed, &names, &mut out);
+    entries(&state.committed, &new_ids, &mut out);
     for &id in permutation {
-        replica(&state.replicas[id], permutation, &names, &mut out);
+        replica(&state.replicas[id], permutation, &new_ids, &mut out);
     }
     out
 }
 
-fn replica(replica: &Replica, permutation: &[usize], names: &[usize; REPLICAS], out: &mut Bytes) {
+fn replica(replica: &Replica, permutation: &[usize], new_ids: &[usize; REPLICAS], out: &mut Bytes) {
     out.push(replica.epoch);
-    entries(&replica.log, names, out);
-    let Some(leading) = &replica.leading else { return out.push(0) };
+    entries(&replica.log, new_ids, out);
+    let Some(leader_state) = &replica.leader_state else { return out.push(0) };
     let offset = |offset: Option<i64>| offset.map_or(0, |offset| 1 + u8::try_from(offset).unwrap());
-    let is_pending = leading.changes.pending() == PendingChange::Yes;
-    out.extend([1, u8::from(is_pending), offset(leading.leader.high_watermark())]);
-    out.push(leading.queued.map_or(0, |voters| renamed(voters, names)));
+    let is_pending = leader_state.changes.pending() == PendingChange::Yes;
+    out.extend([1, u8::from(is_pending), offset(leader_state.leader.high_watermark())]);
+    out.push(leader_state.queued.map_or(0, |voters| permuted(voters, new_ids)));
     for &id in permutation {
-        out.push(offset(replica.known_end(id)));
+        out.push(offset(replica.known_end_offset(id)));
     }
 }
 
-fn entries(log: &[Entry], names: &[usize; REPLICAS], out: &mut Bytes) {
+fn entries(log: &[Entry], new_ids: &[usize; REPLICAS], out: &mut Bytes) {
     out.push(u8::try_from(log.len()).unwrap());
     for entry in log {
-        out.extend([entry.epoch, entry.voters.map_or(0, |voters| renamed(voters, names))]);
+        out.extend([entry.epoch, entry.voters.map_or(0, |voters| permuted(voters, new_ids))]);
     }
 }
 
-fn renamed(voters: u8, names: &[usize; REPLICAS]) -> u8 {
-    names.iter().enumerate().map(|(id, name)| (voters >> id & 1) << name).sum()
+fn permuted(voters: u8, new_ids: &[usize; REPLICAS]) -> u8 {
+    new_ids.iter().enumerate().map(|(id, new_id)| (voters >> id & 1) << new_id).sum()
 }

@@ -7,17 +7,17 @@ pub(crate) enum StartCase {
     /// The log's last epoch is later than the epoch of the election state.
     LogEpochAhead,
     /// The replica was the leader.
-    Led,
+    WasLeader,
     /// It followed a leader whose endpoints are known.
-    Followed,
+    WasFollower,
     /// It followed a leader whose endpoints are unknown.
-    FollowedWithoutEndpoints,
+    WasFollowerWithoutEndpoints,
     /// It was a candidate.
     WasCandidate,
     /// It voted for another replica, or is no longer a voter.
     Voted,
     /// It has neither a leader nor a vote in the epoch.
-    Plain,
+    NoLeaderOrVote,
 }
 
 /// A case of the epoch and the leader in a message.
@@ -28,7 +28,7 @@ pub(crate) enum MessageCase {
     /// No response for the partition, for another reason.
     NoPartition,
     /// A peer does not support pre-votes.
-    NoPreVotes,
+    PreVoteUnsupported,
     /// The response has no leader endpoints, so they are taken from the voter set.
     EndpointsOfVoters,
     /// An older epoch.
@@ -46,7 +46,7 @@ pub(crate) enum MessageCase {
     /// An error that names a leader that was not known.
     FailsAndNamesLeader,
     /// The endpoints of a leader that was known only by its id.
-    LocatesLeader,
+    LeaderEndpointsLearned,
     /// `BROKER_NOT_AVAILABLE`
     BrokerNotAvailable,
     /// `INVALID_VOTER_KEY`
@@ -58,12 +58,12 @@ pub(crate) enum MessageCase {
     /// Any other error, which the API's own handler processes.
     OtherError,
     /// A transition that a message may cause.
-    MessageEffect(Sender, MessageEffect),
+    MessageEffect(MessageKind, MessageEffect),
 }
 
 /// The kind of message that causes a transition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Sender {
+pub(crate) enum MessageKind {
     /// A response.
     Response,
     /// `BeginQuorumEpoch` or `EndQuorumEpoch`.
@@ -71,7 +71,7 @@ pub(crate) enum Sender {
 }
 
 /// The effect of a message on the state. No seed generates a message that contradicts the state;
-/// `tests/kraft/requests.rs` tests such messages.
+/// `tests/kraft/invalid_messages.rs` tests such messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum MessageEffect {
     /// A newer epoch, with a leader.

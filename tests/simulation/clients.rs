@@ -31,12 +31,12 @@ impl Cluster {
         let values: Vec<_> = values.collect();
         let (now, node) = (self.now, &mut self.nodes[index]);
         let clock = node.clock(now);
-        let replica = node.replica.as_mut().expect("it leads");
+        let replica = node.replica.as_mut().expect("is the leader");
         let epoch = replica.epoch();
         let count = i64::try_from(values.len()).expect("a few");
         if let Ok(last) = replica.prepare_append(epoch, values, clock) {
             node.prepared.push((last + 1 - count, last));
-            replica.schedule_append(clock).expect("it leads");
+            replica.schedule_append(clock).expect("is the leader");
         }
         self.execute_effects(index)
     }
@@ -47,10 +47,10 @@ impl Cluster {
         let Some(index) = self.leader().filter(|_| !self.is_healed) else { return Ok(()) };
         let (now, node) = (self.now, &mut self.nodes[index]);
         let clock = node.clock(now);
-        let replica = node.replica.as_mut().expect("it leads");
+        let replica = node.replica.as_mut().expect("is the leader");
         let voters = replica.control_log().voters().clone();
         if !replica.kraft_version().is_reconfiguration_supported() {
-            if self.plan.voter_source == VoterSource::ConfigurationAtFirst {
+            if self.plan.voter_source == VoterSource::ConfigurationUntilUpgrade {
                 let epoch = replica.epoch();
                 // The upgrade is rejected until every voter has sent `UpdateRaftVoter`.
                 let level = KRaftVersion::LATEST;
@@ -65,7 +65,7 @@ impl Cluster {
         let has_voter = |index: usize| voters.is_voter(&self.nodes[index].key());
         // A voter that has lost its disk is useless, so it is removed first.
         let lost = self
-            .wiped
+            .wiped_node
             .filter(|index| voters.get(self.nodes[*index].id()).is_some() && !has_voter(*index));
         let change = match lost {
             Some(lost) => voters.get(self.nodes[lost].id()).map(|voter| Change::Remove(voter.key)),
@@ -90,7 +90,7 @@ impl Cluster {
         let clock = node.clock(now);
         node.pending_requests
             .insert(id, PendingRequest { sender: None, request: None, since: clock });
-        let replica = node.replica.as_mut().expect("it leads");
+        let replica = node.replica.as_mut().expect("is the leader");
         let voter = match (change, added) {
             (Change::Remove(voter), _) => {
                 let remove = RemoveVoter { cluster_id: None, voter: *voter };
@@ -118,10 +118,10 @@ impl Cluster {
     pub(crate) fn snapshot(&mut self) -> Result<(), String> {
         self.events.push(self.now + self.plan.snapshot_every, Event::Snapshot);
         let index = self.rng.below(self.nodes.len());
-        let deletes = self.rng.happens(700);
+        let deletes = self.rng.chance(700);
         let node = &mut self.nodes[index];
         let Some(replica) = &mut node.replica else { return Ok(()) };
-        let offset = node.machine.next_offset;
+        let offset = node.state_machine.next_offset;
         let Some(epoch) = node.disk.epoch_of_end(offset) else { return Ok(()) };
         let id = OffsetAndEpoch::new(offset, epoch);
         if !replica.may_make_snapshot(id) {
@@ -132,11 +132,11 @@ impl Cluster {
         let version = control.kraft_version_at(offset - 1).expect("it is read");
         let mut records = vec![ControlRecord::KRaftVersion(version)];
         records.extend(voters.map(ControlRecord::Voters));
-        let snapshot = Snapshot { control: records, digest: node.machine.digest };
+        let snapshot = Snapshot { control: records, digest: node.state_machine.digest };
         self.safety.snapshot_made(id, &snapshot)?;
         node.disk.snapshots.insert(id, snapshot);
         if !replica.snapshot_made(id) {
-            return Err(format!("node {index} may make snapshot {id} and may not"));
+            return Err(format!("node {index} allows snapshot {id}, then rejects it"));
         }
         if deletes && replica.delete_before(id) {
             node.disk.delete_before(id);

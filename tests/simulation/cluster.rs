@@ -5,7 +5,7 @@ use crate::disk::{Disk, Snapshot};
 use crate::event::{Event, Events};
 use crate::fault::Fault;
 use crate::in_flight::InFlightRequests;
-use crate::node::{Machine, Node, Release, config, key, static_voter, voter};
+use crate::node::{StateMachine, Node, Release, config, key, static_voter, voter};
 use crate::plan::{Plan, VoterSource};
 use crate::replica_invariants::{Cause, check_log_view};
 use crate::rng::Rng;
@@ -22,11 +22,11 @@ use std::fmt::Write;
 
 /// Milliseconds in which a leader has to be elected after the faults: thirty times the longest
 /// election timeout. A candidate that does not learn its rival's epochs may lose many rounds.
-const ELECTION: i64 = 60_000;
+const ELECTION_DEADLINE_MS: i64 = 60_000;
 
 /// The extra milliseconds for a cluster that an operator has repaired, or that has a long log to
 /// replicate.
-const RECOVERY: i64 = 20_000;
+const EXTENSION_MS: i64 = 20_000;
 /// The maximum number of such extensions.
 const MAX_EXTENSIONS: u32 = 10;
 
@@ -50,24 +50,24 @@ pub(crate) struct Cluster {
     pub(crate) now: i64,
     pub(crate) is_healed: bool,
     /// One-way network partitions, as pairs of nodes.
-    pub(crate) cut: BTreeSet<(usize, usize)>,
+    pub(crate) partitions: BTreeSet<(usize, usize)>,
     /// The node that has lost a disk.
-    pub(crate) wiped: Option<usize>,
+    pub(crate) wiped_node: Option<usize>,
     pub(crate) safety: Safety,
     pub(crate) fault: Option<Fault>,
     /// The index of the node that has the planted `fault`.
-    pub(crate) faulty: usize,
+    pub(crate) faulty_node: usize,
     pub(crate) next_request: u64,
     pub(crate) next_value: u64,
     /// The input that a replica is handling.
     pub(crate) cause: Cause,
     /// The last value that the client sent before the faults ended.
-    pub(crate) last_value_before: Option<u64>,
+    pub(crate) last_value_before_heal: Option<u64>,
     /// The end offset of the first batch that was appended after the faults and is known to be
     /// committed.
-    goal: Option<i64>,
+    target_offset: Option<i64>,
     /// Whether a leader has been seen since the faults ended.
-    has_led_since: bool,
+    has_leader_since_heal: bool,
     pub(crate) report: Report,
     trace: Option<Vec<String>>,
 }
@@ -90,23 +90,23 @@ impl Cluster {
         let nodes: Vec<_> =
             (0..plan.nodes).map(|index| new_node(index, &voters, &plan, &mut rng)).collect();
         let mut cluster = Self {
-            faulty: rng.below(nodes.len()),
+            faulty_node: rng.below(nodes.len()),
             nodes,
             plan,
             rng,
             events: Events::default(),
             now: 0,
             is_healed: false,
-            cut: BTreeSet::new(),
-            wiped: None,
+            partitions: BTreeSet::new(),
+            wiped_node: None,
             safety: Safety::new(voters),
             fault,
             next_request: 0,
             next_value: 0,
             cause: Cause::Other,
-            last_value_before: None,
-            goal: None,
-            has_led_since: false,
+            last_value_before_heal: None,
+            target_offset: None,
+            has_leader_since_heal: false,
             report: Report::default(),
             trace: is_traced.then(Vec::new),
         };
@@ -144,7 +144,7 @@ impl Cluster {
     }
 
     pub(crate) fn fault_of(&self, node: usize) -> Option<Fault> {
-        self.fault.filter(|_| node == self.faulty)
+        self.fault.filter(|_| node == self.faulty_node)
     }
 
     /// Runs events up to time `end`, or until the cluster has made progress after the faults.
@@ -180,26 +180,26 @@ impl Cluster {
                 self.report.is_stuck = true;
                 self.trace_event(|_| format!("stuck   {stuck:?}"));
                 self.repair(stuck)?;
-            } else if self.has_led_since
+            } else if self.has_leader_since_heal
                 && before.is_some_and(|before| !self.makes_progress(&before, &reached))
             {
                 break;
             }
             before = Some(reached);
-            self.run_until(self.now + RECOVERY)?;
+            self.run_until(self.now + EXTENSION_MS)?;
         }
         if self.has_made_progress() {
             return Ok(());
         }
         let ends: Vec<_> = self.nodes.iter().map(|node| self.describe(node.index)).collect();
-        Err(format!("no progress to {:?}: {ends:#?}", self.goal))
+        Err(format!("no progress to {:?}: {ends:#?}", self.target_offset))
     }
 
     /// Why the cluster is stuck, if it is.
     fn why_stuck(&self) -> Option<Stuck> {
         why_stuck(&self.nodes).filter(|stuck| match stuck {
             Stuck::Removed(_) | Stuck::PreVotesRejected(_) => true,
-            Stuck::LeftBehind(nodes) => self.have_made_progress(nodes),
+            Stuck::AheadOfLeaderEpoch(nodes) => self.have_made_progress(nodes),
         })
     }
 
@@ -220,10 +220,10 @@ impl Cluster {
         )
     }
 
-    /// Sets `goal` once a record that was sent after the faults is committed.
-    pub(crate) fn update_goal(&mut self) {
-        if let Some(last) = self.last_value_before.filter(|_| self.goal.is_none()) {
-            self.goal = self.safety.committed_after(last);
+    /// Sets `target_offset` once a record that was sent after the faults is committed.
+    pub(crate) fn update_target_offset(&mut self) {
+        if let Some(last) = self.last_value_before_heal.filter(|_| self.target_offset.is_none()) {
+            self.target_offset = self.safety.committed_after(last);
         }
     }
 
@@ -231,11 +231,11 @@ impl Cluster {
         self.have_made_progress(&[])
     }
 
-    /// Whether every node that is not in `except` has a high watermark of at least `goal`.
+    /// Whether every node that is not in `except` has a high watermark of at least `target_offset`.
     fn have_made_progress(&self, except: &[usize]) -> bool {
-        let Some(goal) = self.goal else { return false };
+        let Some(target_offset) = self.target_offset else { return false };
         self.nodes.iter().filter(|node| !except.contains(&node.index)).all(|node| {
-            node.replica.as_ref().is_some_and(|replica| replica.log().high_watermark() >= goal)
+            node.replica.as_ref().is_some_and(|replica| replica.log().high_watermark() >= target_offset)
         })
     }
 
@@ -245,10 +245,10 @@ impl Cluster {
         self.nodes.iter().map(|node| reached(node).unwrap_or(-1)).collect()
     }
 
-    /// Whether the high watermark of every node has reached `goal` or has advanced.
+    /// Whether the high watermark of every node has reached `target_offset` or has advanced.
     fn makes_progress(&self, before: &[i64], now: &[i64]) -> bool {
-        let goal = self.goal.unwrap_or(i64::MAX);
-        before.iter().zip(now).all(|(before, now)| *now >= goal || now > before)
+        let target_offset = self.target_offset.unwrap_or(i64::MAX);
+        before.iter().zip(now).all(|(before, now)| *now >= target_offset || now > before)
     }
 
     /// The index of the leader with the highest epoch, if any node considers itself the leader.
@@ -261,14 +261,14 @@ impl Cluster {
         self.nodes.iter().filter(leads).max_by_key(latest).map(|node| node.index)
     }
 
-    /// Checks that a leader is elected within [`ELECTION`] after the faults end.
+    /// Checks that a leader is elected within [`ELECTION_DEADLINE_MS`] after the faults end.
     fn check_leader(&mut self) -> Result<(), String> {
-        self.has_led_since |= self.leader().is_some();
-        if self.is_healed && self.has_led_since {
+        self.has_leader_since_heal |= self.leader().is_some();
+        if self.is_healed && self.has_leader_since_heal {
             self.report.election.get_or_insert(self.now - self.plan.healed_at);
         }
-        let is_late = self.now - self.plan.healed_at > ELECTION;
-        if self.is_healed && is_late && !self.has_led_since && why_stuck(&self.nodes).is_none() {
+        let is_late = self.now - self.plan.healed_at > ELECTION_DEADLINE_MS;
+        if self.is_healed && is_late && !self.has_leader_since_heal && why_stuck(&self.nodes).is_none() {
             let states = self.nodes.iter().map(|node| self.describe(node.index));
             return Err(format!("there is no leader: {:#?}", states.collect::<Vec<_>>()));
         }
@@ -277,22 +277,22 @@ impl Cluster {
 
     fn handle_event(&mut self, event: Event) -> Result<(), String> {
         let to = match event {
-            Event::Wake { node } => Some(node),
+            Event::Timer { node } => Some(node),
             Event::Request { to, .. } | Event::Response { to, .. } => Some(to),
             _ => None,
         };
         if let Some(to) = to {
             let until = self.nodes[to].paused_until;
             if until > self.now {
-                if matches!(event, Event::Wake { .. }) {
-                    self.nodes[to].wake_at = Some(until);
+                if matches!(event, Event::Timer { .. }) {
+                    self.nodes[to].timer_at = Some(until);
                 }
                 self.events.push(until, event);
                 return Ok(());
             }
         }
         match event {
-            Event::Wake { node } => self.wake(node),
+            Event::Timer { node } => self.fire_timer(node),
             Event::Request { from, to, incarnation, correlation, request } => {
                 self.request(from, to, incarnation, correlation, request)
             }
@@ -311,7 +311,7 @@ impl Cluster {
             Event::Change => self.administrator(),
             Event::Snapshot => self.snapshot(),
             Event::Heal => {
-                self.has_led_since = false;
+                self.has_leader_since_heal = false;
                 self.heal()
             }
         }
@@ -333,11 +333,11 @@ fn new_node(index: usize, voters: &VoterSet, plan: &Plan, rng: &mut Rng) -> Node
     config.append_linger_ms = rng.number(30);
     // If the run has nodes with old versions, half of the other nodes also behave like Kafka.
     let release = match rng.number(1_000) {
-        draw if draw < plan.old && plan.voter_source == VoterSource::Configuration => {
+        sample if sample < plan.old_release_rate && plan.voter_source == VoterSource::Configuration => {
             Release::WithoutDirectories
         }
-        draw if draw < plan.old => Release::WithoutPreVotes,
-        draw if draw < plan.old.midpoint(1_000) && plan.old > 0 => Release::Kafka,
+        sample if sample < plan.old_release_rate => Release::WithoutPreVotes,
+        sample if sample < plan.old_release_rate.midpoint(1_000) && plan.old_release_rate > 0 => Release::Kafka,
         _ => Release::New,
     };
     Node {
@@ -345,7 +345,7 @@ fn new_node(index: usize, voters: &VoterSet, plan: &Plan, rng: &mut Rng) -> Node
         release,
         config,
         disk,
-        lost: None,
+        lost_disk: None,
         replica: None,
         incarnation: 0,
         random: Pcg64Mcg::new(u128::from(rng.number(u32::MAX)) << 1 | 1),
@@ -354,14 +354,14 @@ fn new_node(index: usize, voters: &VoterSet, plan: &Plan, rng: &mut Rng) -> Node
         paused_until: 0,
         pending_requests: BTreeMap::new(),
         in_flight: InFlightRequests::default(),
-        machine: Machine::default(),
+        state_machine: StateMachine::default(),
         prepared: Vec::new(),
-        received: 0,
-        wake_at: None,
+        snapshot_bytes_received: 0,
+        timer_at: None,
         state: State { kind: ReplicaRole::Unattached, epoch: 0, leader: None },
         generation: 0,
         observed: None,
-        unread: BTreeMap::new(),
-        unread_below: 0,
+        hidden_batches: BTreeMap::new(),
+        hidden_below: 0,
     }
 }

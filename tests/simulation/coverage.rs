@@ -1,6 +1,6 @@
 //! The coverage that all seeds together must reach: every transition, and every message case.
 
-use crate::cases::{MessageCase, MessageEffect, Sender, StartCase};
+use crate::cases::{MessageCase, MessageEffect, MessageKind, StartCase};
 use crate::transitions::State;
 use kafka_coordination::kraft::ReplicaRole::{
     self, Candidate, Follower, Leader, Prospective, Resigned, Unattached,
@@ -108,7 +108,7 @@ impl Cell {
     }
 
     /// Whether the transition only gives a follower more endpoints of its leader.
-    pub(crate) fn is_about_endpoints(self) -> bool {
+    pub(crate) fn is_endpoint_update(self) -> bool {
         self == cell(Follower, Follower, Epochs::Same)
     }
 }
@@ -126,7 +126,7 @@ impl fmt::Display for Cell {
 const MESSAGE_CASES: [MessageCase; 17] = [
     MessageCase::Unavailable,
     MessageCase::NoPartition,
-    MessageCase::NoPreVotes,
+    MessageCase::PreVoteUnsupported,
     MessageCase::EndpointsOfVoters,
     MessageCase::OldEpoch,
     MessageCase::UnknownLeaderEpoch,
@@ -135,7 +135,7 @@ const MESSAGE_CASES: [MessageCase; 17] = [
     MessageCase::NotLeader,
     MessageCase::NamesLeader,
     MessageCase::FailsAndNamesLeader,
-    MessageCase::LocatesLeader,
+    MessageCase::LeaderEndpointsLearned,
     MessageCase::BrokerNotAvailable,
     MessageCase::InvalidVoterKey,
     MessageCase::InvalidRequest,
@@ -155,12 +155,12 @@ const MESSAGE_EFFECTS: [MessageEffect; 7] = [
 
 const START_CASES: [StartCase; 7] = [
     StartCase::LogEpochAhead,
-    StartCase::Led,
-    StartCase::Followed,
-    StartCase::FollowedWithoutEndpoints,
+    StartCase::WasLeader,
+    StartCase::WasFollower,
+    StartCase::WasFollowerWithoutEndpoints,
     StartCase::WasCandidate,
     StartCase::Voted,
-    StartCase::Plain,
+    StartCase::NoLeaderOrVote,
 ];
 
 /// A coverage point.
@@ -178,7 +178,7 @@ impl fmt::Display for Item {
             Self::Transition(cell) => cell.fmt(f),
             Self::OfObserver(cell) => write!(f, "observer: {cell}"),
             Self::Message(case) => write!(f, "message: {case:?}"),
-            Self::Start(first) => write!(f, "start: {first:?}"),
+            Self::Start(case) => write!(f, "start: {case:?}"),
         }
     }
 }
@@ -199,8 +199,8 @@ impl Coverage {
         self.count(Item::Message(case), 1);
     }
 
-    pub(crate) fn start(&mut self, first: StartCase) {
-        self.count(Item::Start(first), 1);
+    pub(crate) fn start(&mut self, case: StartCase) {
+        self.count(Item::Start(case), 1);
     }
 
     fn count(&mut self, item: Item, times: u64) {
@@ -237,9 +237,9 @@ impl Coverage {
 
 fn items() -> impl Iterator<Item = Item> {
     let cells = CELLS.map(Item::Transition).into_iter().chain(OBSERVERS.map(Item::OfObserver));
-    let effects = [Sender::Response, Sender::Request].into_iter().flat_map(|sender| {
-        let cases = MESSAGE_EFFECTS.into_iter().filter(move |effect| is_possible(sender, *effect));
-        cases.map(move |effect| MessageCase::MessageEffect(sender, effect))
+    let effects = [MessageKind::Response, MessageKind::Request].into_iter().flat_map(|kind| {
+        let cases = MESSAGE_EFFECTS.into_iter().filter(move |effect| is_possible(kind, *effect));
+        cases.map(move |effect| MessageCase::MessageEffect(kind, effect))
     });
     let cases = MESSAGE_CASES.into_iter().chain(effects).map(Item::Message);
     cells.chain(cases).chain(START_CASES.map(Item::Start))
@@ -258,21 +258,21 @@ const DIRECTED: [Item; 8] = [
     Item::Transition(Cell(Candidate, Target::LearnsLeader)),
     Item::OfObserver(Cell(Unattached, Target::LearnsLeader)),
     Item::Message(MessageCase::MessageEffect(
-        Sender::Response,
+        MessageKind::Response,
         MessageEffect::LeaderWithoutEndpoints,
     )),
     Item::Message(MessageCase::MessageEffect(
-        Sender::Request,
+        MessageKind::Request,
         MessageEffect::LeaderWithoutEndpoints,
     )),
     Item::Message(MessageCase::MessageEffect(
-        Sender::Request,
+        MessageKind::Request,
         MessageEffect::NewLeaderWithoutEndpoints,
     )),
     Item::Start(StartCase::LogEpochAhead),
 ];
 
-/// Whether `sender` can have this effect. Requests come from a leader, so they always name one.
-fn is_possible(sender: Sender, effect: MessageEffect) -> bool {
-    sender == Sender::Response || effect != MessageEffect::NewEpoch
+/// Whether `kind` can have this effect. Requests come from a leader, so they always name one.
+fn is_possible(kind: MessageKind, effect: MessageEffect) -> bool {
+    kind == MessageKind::Response || effect != MessageEffect::NewEpoch
 }

@@ -83,8 +83,8 @@ impl Scenario {
 
     fn after(&mut self, ms: i64) {
         self.cluster.now += ms;
-        self.cluster.nodes[self.node].wake_at = Some(self.cluster.now);
-        self.cluster.wake(self.node).expect("it is valid");
+        self.cluster.nodes[self.node].timer_at = Some(self.cluster.now);
+        self.cluster.fire_timer(self.node).expect("it is valid");
     }
 
     fn coverage(self) -> Coverage {
@@ -151,7 +151,7 @@ fn lost_election_state() -> Scenario {
 
 /// An observer is in a later epoch than the leader of a cluster without faults.
 #[test]
-fn a_replica_in_a_later_epoch_than_its_leader_is_served_again() {
+fn a_replica_in_a_later_epoch_than_its_leader_can_fetch_again() {
     let observer = 3;
     for (release, is_served) in [(Release::New, true), (Release::WithoutPreVotes, false)] {
         let mut cluster = Cluster::with(Plan::fault_free(), Rng::new(1), None, false);
@@ -168,11 +168,11 @@ fn a_replica_in_a_later_epoch_than_its_leader_is_served_again() {
         let committed = cluster.safety.committed();
         cluster.run_until(15_000).expect("it is valid");
         assert!(cluster.safety.committed() > committed, "{release:?}: the leader commits");
-        let replica = cluster.nodes[observer].replica.as_ref().expect("it is up");
+        let replica = cluster.nodes[observer].replica.as_ref().expect("node is up");
         assert_eq!(replica.log().high_watermark() > committed, is_served, "{release:?}");
         match why_stuck(&cluster.nodes) {
             None => assert!(is_served),
-            Some(Stuck::LeftBehind(nodes)) => {
+            Some(Stuck::AheadOfLeaderEpoch(nodes)) => {
                 assert_eq!((nodes, is_served), (vec![observer], false));
             }
             other => panic!("{other:?}"),
@@ -187,5 +187,5 @@ fn directed_scenarios_cover_what_no_seed_reaches() {
         coverage.add(scenario.coverage());
     }
     let missed = coverage.missed_directed();
-    assert!(missed.is_empty(), "nothing comes by {missed:#?}");
+    assert!(missed.is_empty(), "no scenario covers {missed:#?}");
 }

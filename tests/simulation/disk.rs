@@ -199,8 +199,8 @@ impl Disk {
             if batch.base_offset < from {
                 continue;
             }
-            let is_overlooked = fault == Some(Fault::StaleVoters) && last_voters == Some(index);
-            let records = control_records(batch).filter(|_| !is_overlooked);
+            let is_skipped = fault == Some(Fault::StaleVoters) && last_voters == Some(index);
+            let records = control_records(batch).filter(|_| !is_skipped);
             let read = match records {
                 Some(records) => control.on_control_batch(batch.base_offset, records),
                 None => control.on_data(batch.base_offset, batch.last_offset),

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 #[derive(Clone, Debug)]
 pub(crate) enum Event {
     /// A node's deadline may be due.
-    Wake { node: usize },
+    Timer { node: usize },
     /// A request arrives.
     Request { from: usize, to: usize, incarnation: u64, correlation: Correlation, request: Request },
     /// A response arrives, for the incarnation of the node that sent the request.
@@ -40,13 +40,13 @@ pub(crate) enum Event {
 pub(crate) struct Events {
     /// Boxed, since the map moves its entries around.
     queue: BTreeMap<(i64, u64), Box<Event>>,
-    made: u64,
+    sequence: u64,
 }
 
 impl Events {
     pub(crate) fn push(&mut self, at: i64, event: Event) {
-        self.made += 1;
-        self.queue.insert((at, self.made), Box::new(event));
+        self.sequence += 1;
+        self.queue.insert((at, self.sequence), Box::new(event));
     }
 
     /// Removes the next event, if it is due at or before `until`.

@@ -37,7 +37,7 @@ pub(crate) enum Fault {
     /// Followers receive too high a high watermark.
     HighWatermarkAhead,
     /// A fetch is counted with a later offset.
-    FetchCountsForMore,
+    InflatesFetchOffset,
     /// An observer's fetch counts towards the high watermark.
     ObserversCount,
     /// A fetch from a voter's replacement disk, which has another directory id, counts for that
@@ -52,9 +52,9 @@ pub(crate) enum Fault {
 
     // Other faults.
     /// A stale fetch response is accepted.
-    TakesLateRecords,
+    AcceptsStaleRecords,
     /// After a truncation, control records at the truncated offsets are not re-read (as in Kafka).
-    OverlooksVoters,
+    SkipsReplacedControlRecords,
     /// A change adds a second voter that was not requested.
     TwoVotersAtOnce,
     /// A leader that removed itself keeps leading.

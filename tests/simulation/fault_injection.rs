@@ -6,7 +6,7 @@ use crate::replica_invariants::check_log_view;
 use std::collections::BTreeSet;
 
 /// The maximum delay in milliseconds before a host polls a replica that is shutting down.
-const LATE: u32 = 5;
+const MAX_POLL_DELAY_MS: u32 = 5;
 
 impl Cluster {
     /// Injects or heals a fault.
@@ -27,18 +27,18 @@ impl Cluster {
             3 => self.partition_network(),
             4 => {
                 let other = self.rng.below(self.nodes.len());
-                self.cut.insert((index, other));
+                self.partitions.insert((index, other));
                 self.trace_event(|_| format!("network cut {index} -> {other}"));
             }
             5 | 6 => {
-                self.cut.clear();
+                self.partitions.clear();
                 self.trace_event(|_| String::from("network whole"));
             }
             7 if self.plan.wipes => self.wipe(index)?,
             8 => self.resign()?,
             _ => self.shut_down(index),
         }
-        if self.fault.is_none() && self.rng.happens(200) {
+        if self.fault.is_none() && self.rng.chance(200) {
             self.nodes.iter().try_for_each(check_log_view)?;
         }
         Ok(())
@@ -46,11 +46,11 @@ impl Cluster {
 
     /// Partitions about half of the nodes from the others.
     fn partition_network(&mut self) {
-        let half: BTreeSet<_> = (0..self.nodes.len()).filter(|_| self.rng.happens(500)).collect();
+        let half: BTreeSet<_> = (0..self.nodes.len()).filter(|_| self.rng.chance(500)).collect();
         for one in 0..self.nodes.len() {
             for other in 0..self.nodes.len() {
                 if half.contains(&one) != half.contains(&other) {
-                    self.cut.insert((one, other));
+                    self.partitions.insert((one, other));
                 }
             }
         }
@@ -62,7 +62,7 @@ impl Cluster {
         let Some(index) = self.leader() else { return Ok(()) };
         let (now, node) = (self.now, &mut self.nodes[index]);
         let clock = node.clock(now);
-        let replica = node.replica.as_mut().expect("it leads");
+        let replica = node.replica.as_mut().expect("is the leader");
         let epoch = replica.epoch();
         replica.resign(epoch, clock).map_err(|error| format!("leader {index}: {error}"))?;
         self.trace_event(|_| format!("resign  node {index} from {epoch}"));
@@ -71,27 +71,27 @@ impl Cluster {
 
     /// A node shuts down. Its host polls it a little late.
     fn shut_down(&mut self, index: usize) {
-        let at = self.now + self.rng.millis(LATE);
+        let at = self.now + self.rng.millis(MAX_POLL_DELAY_MS);
         let (now, node) = (self.now, &mut self.nodes[index]);
         let clock = node.clock(now);
         let Some(replica) = &mut node.replica else { return };
         replica.shut_down(3_000, clock);
-        node.wake_at = Some(at);
-        self.events.push(at, Event::Wake { node: index });
+        node.timer_at = Some(at);
+        self.events.push(at, Event::Timer { node: index });
         self.trace_event(|_| format!("leave   node {index}"));
     }
 
     pub(crate) fn heal(&mut self) -> Result<(), String> {
         self.is_healed = true;
-        self.cut.clear();
-        self.last_value_before = Some(self.next_value);
+        self.partitions.clear();
+        self.last_value_before_heal = Some(self.next_value);
         self.trace_event(|_| String::from("healed"));
         for index in 0..self.nodes.len() {
             self.nodes[index].paused_until = 0;
             if self.nodes[index].replica.is_none() {
                 self.start(index)?;
             }
-            self.nodes[index].wake_at = None;
+            self.nodes[index].timer_at = None;
             self.execute_effects(index)?;
         }
         Ok(())

@@ -1,7 +1,7 @@
 //! The host of a replica: it executes the replica's effects (sends, appends, flushes), and checks
 //! its invariants.
 
-use crate::bug;
+use crate::faulty_replica;
 use crate::cluster::Cluster;
 use crate::coverage::Cell;
 use crate::event::Event;
@@ -31,9 +31,9 @@ impl Cluster {
         let node = &mut self.nodes[index];
         let Some(replica) = &node.replica else { return Ok(entered) };
         let state = replica.inspect().state();
-        let made = replica.inspect().generation() - node.generation;
-        if usize::try_from(made) != Ok(entered.len()) {
-            return Err(format!("node {index} makes {made} transitions, and reports {entered:?}"));
+        let transition_count = replica.inspect().generation() - node.generation;
+        if usize::try_from(transition_count) != Ok(entered.len()) {
+            return Err(format!("node {index} makes {transition_count} transitions, and reports {entered:?}"));
         }
         let is_observer = !node.is_voter();
         let was_observer = node.observed.as_ref().is_none_or(|observed| observed.is_observer);
@@ -43,11 +43,11 @@ impl Cluster {
             let from = node.state;
             let cell = Cell::of(from, *to);
             let cell = cell.ok_or_else(|| format!("node {index} goes from {from:?} to {to:?}"))?;
-            if cell.is_about_endpoints() && entered.len() == 1 && endpoints <= known {
-                return Err(format!("node {index} follows again with {endpoints} endpoints"));
+            if cell.is_endpoint_update() && entered.len() == 1 && endpoints <= known {
+                return Err(format!("node {index} re-enters Follower with {endpoints} endpoints"));
             }
             if !cell.is_vote() {
-                node.in_flight.forget();
+                node.in_flight.clear();
             }
             self.report.coverage.transition(cell, is_observer && was_observer);
             if to.kind == ReplicaRole::Leader {
@@ -55,7 +55,7 @@ impl Cluster {
             }
             node.state = *to;
         }
-        node.generation += made;
+        node.generation += transition_count;
         let is_reported = State::of(state) == node.state;
         if !is_reported {
             return Err(format!("node {index} shows {state:?}, and reports {:?}", node.state));
@@ -74,7 +74,7 @@ impl Cluster {
             }
             self.check_node(index)?;
             let keeps_leading = self.fault_of(index) == Some(Fault::RemovedLeaderStays)
-                && bug::keeps_leading(&self.nodes[index]);
+                && faulty_replica::keeps_leading(&self.nodes[index]);
             let (now, node) = (self.now, &mut self.nodes[index]);
             let clock = node.clock(now);
             let Some(replica) = &mut node.replica else { return Ok(()) };
@@ -84,13 +84,13 @@ impl Cluster {
             }
             replica.handle_timeout(&mut node.random, clock);
         }
-        Err(format!("node {index} does not come to rest"))
+        Err(format!("node {index} spins"))
     }
 
     /// Checks that polling an idle replica changes nothing before its deadline, and schedules its
     /// wake-up.
     fn on_idle(&mut self, index: usize) -> Result<(), String> {
-        let asks = self.rng.happens(100);
+        let polls_early = self.rng.chance(100);
         let (now, node) = (self.now, &mut self.nodes[index]);
         let clock = node.clock(now);
         let Some(replica) = &mut node.replica else { return Ok(()) };
@@ -100,30 +100,30 @@ impl Cluster {
             EpochState::Follower(follower) => follower.update_voter_due(clock),
             _ => false,
         };
-        if asks && deadline.is_some() && !may_send_update {
+        if polls_early && deadline.is_some() && !may_send_update {
             // An input that changes nothing makes the replica check all its timers.
             match replica.role() {
-                ReplicaRole::Leader => replica.schedule_append(clock).expect("it leads"),
+                ReplicaRole::Leader => replica.schedule_append(clock).expect("is the leader"),
                 _ => replica.flushed(0, &mut node.random, clock),
             }
             replica.handle_timeout(&mut node.random, clock);
             let effect = replica.poll_effect();
-            let again = replica.next_deadline();
-            let is_early = again.is_some_and(|again| Some(again) < deadline);
+            let after = replica.next_deadline();
+            let is_early = after.is_some_and(|after| Some(after) < deadline);
             if effect.is_some() || is_early || !transitions::take().is_empty() {
                 return Err(format!(
-                    "node {index} has nothing to do until {deadline:?}, and does {effect:?} until {again:?}"
+                    "node {index} is idle until {deadline:?}, but emits {effect:?}, due at {after:?}"
                 ));
             }
         }
         let (node, replica) = (&self.nodes[index], self.nodes[index].replica.as_ref());
-        check_idle(node, replica.expect("it is up"), clock)?;
+        check_idle(node, replica.expect("node is up"), clock)?;
         let Some(deadline) = deadline else { return Ok(()) };
         let at = node.time(deadline, now);
         let node = &mut self.nodes[index];
-        if node.wake_at.is_none_or(|wake_at| wake_at > at || wake_at <= now) {
-            node.wake_at = Some(at);
-            self.events.push(at, Event::Wake { node: index });
+        if node.timer_at.is_none_or(|timer_at| timer_at > at || timer_at <= now) {
+            node.timer_at = Some(at);
+            self.events.push(at, Event::Timer { node: index });
         }
         Ok(())
     }
@@ -154,7 +154,7 @@ impl Cluster {
         effect: ReplicaEffect,
     ) -> Result<(), String> {
         let fault = self.fault_of(index);
-        let fails = !self.is_healed && self.rng.happens(self.plan.disk_errors);
+        let fails = !self.is_healed && self.rng.chance(self.plan.disk_errors);
         let is_write = matches!(
             effect,
             ReplicaEffect::Persist(_)
@@ -169,7 +169,7 @@ impl Cluster {
         let effect = match fault {
             Some(fault) => {
                 let others: Vec<_> = (0..self.nodes.len()).map(|index| voter(index, 1)).collect();
-                bug::effect(fault, &mut self.nodes[index], &others, effect)
+                faulty_replica::rewrite_effect(fault, &mut self.nodes[index], &others, effect)
             }
             None => effect,
         };
@@ -191,19 +191,19 @@ impl Cluster {
                 let (clock, timeout_ms) = (node.clock(now), node.config.request_timeout_ms);
                 // A resigned replica sends `EndQuorumEpoch` once more, and leaves the epoch in the
                 // same call.
-                let is_over = matches!(&request, Request::EndQuorumEpoch(end)
+                let is_past_epoch = matches!(&request, Request::EndQuorumEpoch(end)
                     if end.epoch < node.state.epoch);
-                if !is_over {
+                if !is_past_epoch {
                     node.in_flight
                         .sent(to.id, correlation, &request, clock, timeout_ms)
-                        .map_err(|clash| format!("node {index}: {clash}"))?;
+                        .map_err(|conflict| format!("node {index}: {conflict}"))?;
                 }
                 self.send(index, index_of(&to), correlation, request);
             }
             ReplicaEffect::Reply { request, reply } => self.reply(index, request, reply)?,
             ReplicaEffect::Append(batch) => self.append(index, batch)?,
             ReplicaEffect::Flush { end_offset } => {
-                let at = now + self.rng.millis(self.plan.flush);
+                let at = now + self.rng.millis(self.plan.max_flush_ms);
                 let incarnation = self.nodes[index].incarnation;
                 self.events.push(at, Event::Flushed { node: index, incarnation, end_offset });
             }
@@ -211,18 +211,18 @@ impl Cluster {
             ReplicaEffect::HighWatermark(offset) => {
                 Safety::check_majority_flushed(&self.nodes, &self.nodes[index], offset)?;
                 self.report.commits += self.safety.committed_at(&self.nodes[index], offset)?;
-                self.update_goal();
+                self.update_target_offset();
             }
             ReplicaEffect::OpenSnapshot(_) | ReplicaEffect::DropSnapshot => {
-                self.nodes[index].received = 0;
+                self.nodes[index].snapshot_bytes_received = 0;
             }
-            ReplicaEffect::WriteSnapshot(bytes) => self.nodes[index].received += bytes.len(),
+            ReplicaEffect::WriteSnapshot(bytes) => self.nodes[index].snapshot_bytes_received += bytes.len(),
             ReplicaEffect::InstallSnapshot(id) => self.install(index, id)?,
             ReplicaEffect::Deliver { from, to } => self.deliver(index, from, to)?,
             ReplicaEffect::LoadSnapshot(id) => self.load(index, id)?,
             ReplicaEffect::LeaderChanged { leader_id, epoch } => {
                 check_leader_change(&self.nodes[index], leader_id, epoch)?;
-                self.nodes[index].machine.leader = Some((leader_id, epoch));
+                self.nodes[index].state_machine.leader = Some((leader_id, epoch));
             }
             ReplicaEffect::StartEpoch { .. } => {}
             ReplicaEffect::ShutdownCompleted { .. } => self.crash(index)?,
@@ -232,12 +232,12 @@ impl Cluster {
     }
 
     fn reply(&mut self, index: usize, id: RequestId, reply: Reply) -> Result<(), String> {
-        let pending_requests = self.nodes[index].pending_requests.remove(&id);
-        let pending_requests = pending_requests.ok_or_else(|| {
+        let pending = self.nodes[index].pending_requests.remove(&id);
+        let pending = pending.ok_or_else(|| {
             format!("node {index} responds to {id:?} twice, or without a request")
         })?;
         let (Some((from, incarnation, correlation)), Some(request)) =
-            (pending_requests.sender, pending_requests.request)
+            (pending.sender, pending.request)
         else {
             return Ok(());
         };
@@ -246,7 +246,7 @@ impl Cluster {
         if fault != Some(Fault::VoteNotPersisted) {
             check_response(&self.nodes[index], &self.safety, &request, &result)?;
         }
-        if !self.is_healed && self.rng.happens(self.plan.refused) {
+        if !self.is_healed && self.rng.chance(self.plan.error_rate) {
             inject_error(&mut result, &mut self.rng);
         }
         self.respond(index, from, incarnation, correlation, &result);

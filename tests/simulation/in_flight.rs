@@ -19,7 +19,7 @@ pub(crate) enum Expectation {
     /// It expects the response to this request.
     Yes(Request),
     /// The request may have timed out.
-    Perhaps,
+    MaybeTimedOut,
     /// The response is stale: another request went to the node since, or the replica has changed
     /// its role.
     No,
@@ -49,10 +49,10 @@ impl InFlightRequests {
             now.millis_since(in_flight.sent) < i64::from(timeout_ms)
                 && !matches!(in_flight.request, Request::ApiVersions)
         });
-        let clash = waiting.find(|(node, in_flight)| {
+        let conflict = waiting.find(|(node, in_flight)| {
             **node == to || is_fetch(request) && is_fetch(&in_flight.request)
         });
-        if let Some((node, in_flight)) = clash {
+        if let Some((node, in_flight)) = conflict {
             return Err(format!("{request:?} goes to {to}, and {:?} to {node}", in_flight.request));
         }
         self.0.insert(to, InFlight { correlation, request: request.clone(), sent: now });
@@ -72,7 +72,7 @@ impl InFlightRequests {
         if now.millis_since(in_flight.sent) < i64::from(timeout_ms) {
             Expectation::Yes(in_flight.request)
         } else {
-            Expectation::Perhaps
+            Expectation::MaybeTimedOut
         }
     }
 
@@ -82,7 +82,7 @@ impl InFlightRequests {
     }
 
     /// Removes all requests, as the replica does when its role changes.
-    pub(crate) fn forget(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.0.clear();
     }
 }

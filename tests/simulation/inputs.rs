@@ -1,6 +1,6 @@
 //! The inputs of a replica: time, messages, I/O results, starts and crashes.
 
-use crate::bug;
+use crate::faulty_replica;
 use crate::cases::StartCase;
 use crate::cluster::Cluster;
 use crate::disk::Disk;
@@ -8,7 +8,7 @@ use crate::event::Event;
 use crate::fault::Fault;
 use crate::in_flight::{Expectation, InFlightRequests};
 use crate::message::deliver;
-use crate::node::{Machine, Node, PendingRequest, directory};
+use crate::node::{StateMachine, Node, PendingRequest, directory};
 use crate::prediction::{self, Prediction};
 use crate::replica_invariants::Cause;
 use crate::transitions::{self, State};
@@ -29,18 +29,18 @@ impl Cluster {
         node.incarnation += 1;
         node.pending_requests.clear();
         node.in_flight = InFlightRequests::default();
-        node.machine = Machine::default();
+        node.state_machine = StateMachine::default();
         node.prepared.clear();
-        (node.received, node.unread_below) = (0, 0);
+        (node.snapshot_bytes_received, node.hidden_below) = (0, 0);
         let storage = node.disk.open(fault);
         let clock = node.clock(now);
-        let (first, state) = first_state(node, &storage);
+        let (case, state) = initial_state(node, &storage);
         let replica = Replica::start(node.config.clone(), storage, &mut node.random, clock);
         let replica = replica.map_err(|error| format!("node {index} does not start: {error}"))?;
         // The start itself may make transitions.
         (node.state, node.generation, node.observed) = (state, 0, None);
         node.replica = Some(replica);
-        self.report.coverage.start(first);
+        self.report.coverage.start(case);
         self.trace_event(|cluster| format!("start   {}", cluster.describe(index)));
         self.execute_effects(index)
     }
@@ -67,30 +67,30 @@ impl Cluster {
     /// node is in a voter set of fewer than three.
     pub(crate) fn wipe(&mut self, index: usize) -> Result<(), String> {
         let key = self.nodes[index].key();
-        let can_be_spared = |node: &Node| {
+        let can_lose_disk = |node: &Node| {
             let control = node.disk.control_log(None);
             let voters = control.voters();
             !voters.is_voter(&key) || voters.len() >= 3
         };
-        if self.wiped.is_some() || !self.nodes.iter().all(can_be_spared) {
+        if self.wiped_node.is_some() || !self.nodes.iter().all(can_lose_disk) {
             return Ok(());
         }
         self.crash(index)?;
-        self.wiped = Some(index);
+        self.wiped_node = Some(index);
         let node = &mut self.nodes[index];
-        node.lost = Some((key, node.disk.flushed_end()));
+        node.lost_disk = Some((key, node.disk.flushed_end()));
         node.config.quorum.local_directory_id = directory(index, 1);
         node.disk = Disk::new(node.key(), VoterSet::empty());
-        self.trace_event(|_| format!("disk    node {index} has another one"));
+        self.trace_event(|_| format!("disk    node {index} gets an empty disk"));
         self.safety.check_committed_retained(&self.nodes)
     }
 
-    pub(crate) fn wake(&mut self, index: usize) -> Result<(), String> {
+    pub(crate) fn fire_timer(&mut self, index: usize) -> Result<(), String> {
         let (now, node) = (self.now, &mut self.nodes[index]);
-        if node.wake_at != Some(now) {
+        if node.timer_at != Some(now) {
             return Ok(());
         }
-        node.wake_at = None;
+        node.timer_at = None;
         let clock = node.clock(now);
         let Some(replica) = &mut node.replica else { return Ok(()) };
         replica.handle_timeout(&mut node.random, clock);
@@ -114,7 +114,7 @@ impl Cluster {
             return Ok(());
         }
         if let Some(fault) = fault {
-            bug::request(fault, node, &mut request);
+            faulty_replica::rewrite_request(fault, node, &mut request);
         }
         if matches!(request, Request::EndQuorumEpoch(_)) {
             self.cause = Cause::LeaderResponds;
@@ -124,7 +124,7 @@ impl Cluster {
         self.next_request += 1;
         let response = deliver(node, id, &request, release, now);
         let since = node.clock(now);
-        let pending_requests = PendingRequest {
+        let pending = PendingRequest {
             sender: Some((from, incarnation, correlation)),
             request: Some(request),
             since,
@@ -132,12 +132,12 @@ impl Cluster {
         match response {
             Some(response) => self.respond(to, from, incarnation, correlation, &response),
             None => {
-                node.pending_requests.insert(id, pending_requests);
+                node.pending_requests.insert(id, pending);
             }
         }
         self.check_prediction(to, &prediction)?;
         if fault == Some(Fault::CommitsByCount)
-            && let Some(offset) = bug::high_watermark_by_count(&self.nodes[to])
+            && let Some(offset) = faulty_replica::high_watermark_by_count(&self.nodes[to])
         {
             self.execute_effect(to, ReplicaEffect::HighWatermark(offset))?;
         }
@@ -158,8 +158,8 @@ impl Cluster {
             return Ok(());
         }
         let (clock, timeout_ms) = (node.clock(now), node.config.request_timeout_ms);
-        if fault == Some(Fault::OverlooksVoters) {
-            bug::hide_records(node, &mut response);
+        if fault == Some(Fault::SkipsReplacedControlRecords) {
+            faulty_replica::hide_records(node, &mut response);
         }
         let leader_responds = matches!(
             response,
@@ -172,28 +172,28 @@ impl Cluster {
         match node.in_flight.record_response(correlation, clock, timeout_ms) {
             Expectation::Yes(request) => {
                 let prediction = prediction::of_response(node, &request, &response);
-                let again = response.clone();
+                let duplicate = response.clone();
                 node.handle_response(correlation, response, clock);
                 self.check_prediction(to, &prediction)?;
                 let node = &mut self.nodes[to];
                 if fault == Some(Fault::CountsVotesTwice)
-                    && let Some(other) = bug::other_vote(node, &again)
+                    && let Some(other) = faulty_replica::other_vote(node, &duplicate)
                 {
                     let _ = node.in_flight.record_response(other, clock, timeout_ms);
-                    node.handle_response(other, again, clock);
+                    node.handle_response(other, duplicate, clock);
                 }
             }
-            Expectation::Perhaps => node.handle_response(correlation, response, clock),
+            Expectation::MaybeTimedOut => node.handle_response(correlation, response, clock),
             Expectation::No => {
                 let before = node.replica.as_ref().and_then(Replica::next_deadline);
-                let bug = fault.and_then(|fault| bug::late(fault, node, from, &response));
-                if let Some((correlation, response)) = bug {
+                let rewritten = fault.and_then(|fault| faulty_replica::stale_response(fault, node, from, &response));
+                if let Some((correlation, response)) = rewritten {
                     let _ = node.in_flight.record_response(correlation, clock, timeout_ms);
                     node.handle_response(correlation, response, clock);
                     return self.execute_effects(to);
                 }
                 node.handle_response(correlation, response, clock);
-                let replica = node.replica.as_mut().expect("it is up");
+                let replica = node.replica.as_mut().expect("node is up");
                 let entered = transitions::take();
                 let is_moved = replica.next_deadline() != before || !entered.is_empty();
                 if is_moved || replica.poll_effect().is_some() {
@@ -239,13 +239,13 @@ impl Cluster {
 
 impl Node {
     fn handle_response(&mut self, correlation: Correlation, response: Response, clock: Monotonic) {
-        let replica = self.replica.as_mut().expect("it is up");
+        let replica = self.replica.as_mut().expect("node is up");
         replica.handle_response(correlation, response, &mut self.random, clock);
     }
 }
 
 /// The expected initial state of a replica, from its disk.
-fn first_state(node: &Node, storage: &Storage) -> (StartCase, State) {
+fn initial_state(node: &Node, storage: &Storage) -> (StartCase, State) {
     let epoch_of_log = storage.log.last_fetched_epoch();
     let stored = storage.election.as_ref();
     let epoch = stored.map_or(0, ElectionState::epoch);
@@ -260,15 +260,15 @@ fn first_state(node: &Node, storage: &Storage) -> (StartCase, State) {
         );
     }
     match (leader, voted) {
-        (Some(leader), _) if leader == key.id => (StartCase::Led, state(Resigned, Some(leader))),
+        (Some(leader), _) if leader == key.id => (StartCase::WasLeader, state(Resigned, Some(leader))),
         (Some(leader), _) if voters.endpoints(leader).is_empty() => {
-            (StartCase::FollowedWithoutEndpoints, state(Unattached, Some(leader)))
+            (StartCase::WasFollowerWithoutEndpoints, state(Unattached, Some(leader)))
         }
-        (Some(leader), _) => (StartCase::Followed, state(Follower, Some(leader))),
+        (Some(leader), _) => (StartCase::WasFollower, state(Follower, Some(leader))),
         (None, Some(voted)) if voted.matches(&key) && voters.is_voter(&key) => {
             (StartCase::WasCandidate, state(Candidate, None))
         }
         (None, Some(_)) => (StartCase::Voted, state(Unattached, None)),
-        (None, None) => (StartCase::Plain, state(Unattached, None)),
+        (None, None) => (StartCase::NoLeaderOrVote, state(Unattached, None)),
     }
 }

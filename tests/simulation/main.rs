@@ -22,7 +22,7 @@
     reason = "a test program, which fails by panicking"
 )]
 
-mod bug;
+mod faulty_replica;
 mod cases;
 mod clients;
 mod cluster;
@@ -67,15 +67,15 @@ const STUCK_PER_THOUSAND: u64 = 63;
 
 /// Percentiles and their bounds, for the milliseconds until a cluster that is not stuck has a
 /// leader after the faults. The measured values are about 1,500 and 3,800.
-const ELECTIONS: [(usize, i64); 2] = [(90, 2_200), (99, 5_000)];
+const ELECTION_PERCENTILES: [(usize, i64); 2] = [(90, 2_200), (99, 5_000)];
 
 /// The number of seeds within which a planted fault must be found.
 const SEEDS_TO_FIND: u64 = 2_000;
 
 /// The number of trace lines that a failure shows.
-const TRACE: usize = 80;
+const TRACE_LINES: usize = 80;
 
-fn number(variable: &str) -> Option<u64> {
+fn env_number(variable: &str) -> Option<u64> {
     let string = std::env::var(variable).ok()?;
     Some(string.parse().unwrap_or_else(|_| panic!("{variable} is not a number: {string}")))
 }
@@ -97,7 +97,7 @@ fn failure_report(seed: u64, failure: &str) -> String {
     // Equal seeds give equal runs, so the trace is made on demand.
     let (_, trace) = run(seed, None, true);
     let lines: Vec<_> = trace.lines().collect();
-    let last = lines[lines.len().saturating_sub(TRACE)..].join("\n");
+    let last = lines[lines.len().saturating_sub(TRACE_LINES)..].join("\n");
     format!(
         "{last}\nseed {seed}: {failure}\nto see all of it: SIMULATION_SEED={seed} cargo test --release --test simulation clusters -- --nocapture"
     )
@@ -105,7 +105,7 @@ fn failure_report(seed: u64, failure: &str) -> String {
 
 #[test]
 fn clusters_keep_their_invariants() {
-    if let Some(seed) = number("SIMULATION_SEED") {
+    if let Some(seed) = env_number("SIMULATION_SEED") {
         let (result, trace) = run(seed, None, true);
         eprintln!("{trace}");
         if let Err(failure) = result {
@@ -113,8 +113,8 @@ fn clusters_keep_their_invariants() {
         }
         return;
     }
-    let seeds = number("SIMULATION_SEEDS").unwrap_or(SEEDS);
-    let first = number("SIMULATION_FIRST_SEED").unwrap_or_else(|| seed::seeds(seeds).start);
+    let seeds = env_number("SIMULATION_SEEDS").unwrap_or(SEEDS);
+    let first = env_number("SIMULATION_FIRST_SEED").unwrap_or_else(|| seed::seeds(seeds).start);
     let (mut commits, mut stuck, mut recovery) = (0, 0, 0);
     let mut coverage = Coverage::default();
     let mut elections = Vec::new();
@@ -157,13 +157,13 @@ fn clusters_keep_their_invariants() {
         );
         // This checks the simulation, not the crate: other seeds may miss the rarest cases.
         let missed = coverage.missed();
-        assert!(first != 0 || missed.is_empty(), "no seed has come by {missed:#?}");
+        assert!(first != 0 || missed.is_empty(), "no seed covers {missed:#?}");
     }
 }
 
 fn check_elections(mut elections: Vec<i64>) {
     elections.sort_unstable();
-    for (percent, bound) in ELECTIONS {
+    for (percent, bound) in ELECTION_PERCENTILES {
         let time = elections[elections.len() * percent / 100];
         eprintln!("simulation: {percent} % of the clusters have a leader after {time} ms");
         assert!(time <= bound, "{percent} % of the elections take up to {time} ms, not {bound}");
@@ -178,14 +178,14 @@ fn equal_seeds_give_equal_runs() {
             cluster.run().expect("the run is sound");
             cluster.trace()
         });
-        assert!(first == second, "seed {seed} has two runs");
+        assert!(first == second, "seed {seed} is not deterministic");
     }
 }
 
 /// Asserts that some seed detects the planted `fault`; otherwise the simulation would miss a
 /// similar bug in the crate. A debug build is slow, so it starts at `known_seed`, which detects it.
-fn finds(fault: Fault, known: u64) {
-    let first = if cfg!(debug_assertions) { known } else { 0 };
+fn assert_detects(fault: Fault, known_seed: u64) {
+    let first = if cfg!(debug_assertions) { known_seed } else { 0 };
     let mut seeds = (first..SEEDS_TO_FIND).chain(0..first);
     let found =
         seeds.find_map(|seed| run(seed, Some(fault), false).0.err().map(|failure| (seed, failure)));
@@ -201,7 +201,7 @@ macro_rules! planted {
         $(
             #[test]
             fn $name() {
-                finds(Fault::$fault, $seed);
+                assert_detects(Fault::$fault, $seed);
             }
         )*
     };
@@ -220,14 +220,14 @@ planted! {
     finds_a_vote_of_an_earlier_epoch_that_counts: CountsOldVotes at 18,
     finds_a_leader_that_leads_again_after_a_restart: LeadsAgain at 6,
     finds_a_high_watermark_that_runs_ahead: HighWatermarkAhead at 6,
-    finds_a_fetch_that_counts_for_too_much: FetchCountsForMore at 4,
-    finds_an_observer_that_counts: ObserversCount at 6,
+    finds_an_inflated_fetch_offset: InflatesFetchOffset at 4,
+    finds_an_observer_counted_for_the_high_watermark: ObserversCount at 6,
     finds_a_fetch_of_another_directory_that_counts: OtherDirectoryCounts at 56,
     finds_a_commit_of_an_earlier_epoch_by_count: CommitsByCount at 4,
     finds_a_truncation_of_committed_records: TruncatesCommitted at 38,
     finds_a_delivery_of_uncommitted_records: DeliversUncommitted at 3,
-    finds_an_accepted_stale_fetch_response: TakesLateRecords at 313,
-    finds_voters_that_are_overlooked_after_a_truncation: OverlooksVoters at 15,
+    finds_an_accepted_stale_fetch_response: AcceptsStaleRecords at 313,
+    finds_control_records_skipped_after_a_truncation: SkipsReplacedControlRecords at 15,
     finds_a_change_of_two_voters_at_once: TwoVotersAtOnce at 8,
     finds_a_removed_leader_that_stays: RemovedLeaderStays at 8,
 }

@@ -1,6 +1,6 @@
 //! Passes requests to a replica, and converts its replies to responses.
 
-use crate::bug::high_watermark_by_count;
+use crate::faulty_replica::high_watermark_by_count;
 use crate::disk::control_records;
 use crate::fault::Fault;
 use crate::node::{LISTENER, Node, Release};
@@ -46,7 +46,7 @@ pub(crate) fn deliver(
     let (behaves_like_kafka, rejects_pre_votes) =
         (node.behaves_like_kafka(), node.rejects_pre_votes());
     let random = &mut node.random;
-    let replica = node.replica.as_mut().expect("it is up");
+    let replica = node.replica.as_mut().expect("node is up");
     match request {
         Request::Vote(vote) => {
             let mut vote = vote.clone();
@@ -164,20 +164,20 @@ pub(crate) fn inject_error(response: &mut Response, rng: &mut Rng) {
         ErrorCode::UnknownServerError,
         ErrorCode::UnsupportedVersion,
     ];
-    fn fails<T>(result: &mut Answer<T>, reason: ErrorCode, is_whole: bool) {
-        match result.partition.as_mut().filter(|_| !is_whole) {
+    fn set_error<T>(result: &mut Answer<T>, reason: ErrorCode, is_top_level: bool) {
+        match result.partition.as_mut().filter(|_| !is_top_level) {
             Some(partition) => partition.error = reason,
             None => *result = Answer::failed(reason),
         }
     }
-    let (reason, is_whole) = (REASONS[rng.below(REASONS.len())], rng.happens(300));
+    let (reason, is_top_level) = (REASONS[rng.below(REASONS.len())], rng.chance(300));
     match response {
-        Response::Vote(result) => fails(result, reason, is_whole),
+        Response::Vote(result) => set_error(result, reason, is_top_level),
         Response::BeginQuorumEpoch(result) | Response::EndQuorumEpoch(result) => {
-            fails(result, reason, is_whole);
+            set_error(result, reason, is_top_level);
         }
-        Response::Fetch(result) => fails(result, reason, is_whole),
-        Response::FetchSnapshot(result) => fails(result, reason, is_whole),
+        Response::Fetch(result) => set_error(result, reason, is_top_level),
+        Response::FetchSnapshot(result) => set_error(result, reason, is_top_level),
         Response::UpdateVoter { error, .. } => *error = reason,
         _ => {}
     }

@@ -47,15 +47,15 @@ impl Cluster {
     fn arrivals(&mut self, from: usize, to: usize) -> Vec<i64> {
         let plan = &self.plan;
         if self.is_healed {
-            return vec![self.now + 1 + self.rng.millis(plan.delay)];
+            return vec![self.now + 1 + self.rng.millis(plan.max_delay_ms)];
         }
-        if self.cut.contains(&(from, to)) || self.rng.happens(plan.lost) {
+        if self.partitions.contains(&(from, to)) || self.rng.chance(plan.loss_rate) {
             return Vec::new();
         }
-        let times = if self.rng.happens(plan.duplicated) { 2 } else { 1 };
+        let times = if self.rng.chance(plan.duplication_rate) { 2 } else { 1 };
         let mut at = || {
-            let factor = if self.rng.happens(50) { 20 } else { 1 };
-            self.now + 1 + self.rng.millis(plan.delay) * factor
+            let factor = if self.rng.chance(50) { 20 } else { 1 };
+            self.now + 1 + self.rng.millis(plan.max_delay_ms) * factor
         };
         (0..times).map(|_| at()).collect()
     }

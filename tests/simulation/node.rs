@@ -30,7 +30,7 @@ pub(crate) struct PendingRequest {
 
 /// The state machine of a node.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Machine {
+pub(crate) struct StateMachine {
     /// The next offset that it needs.
     pub(crate) next_offset: i64,
     /// The digest of the records that it has applied.
@@ -75,7 +75,7 @@ pub(crate) struct Node {
     pub(crate) config: ReplicaConfig,
     pub(crate) disk: Disk,
     /// The replica key and the flushed end offset of the disk that the node has lost.
-    pub(crate) lost: Option<(ReplicaKey, i64)>,
+    pub(crate) lost_disk: Option<(ReplicaKey, i64)>,
     pub(crate) replica: Option<Replica>,
     /// The number of times that the node has started.
     pub(crate) incarnation: u64,
@@ -87,13 +87,13 @@ pub(crate) struct Node {
     pub(crate) paused_until: i64,
     pub(crate) pending_requests: BTreeMap<RequestId, PendingRequest>,
     pub(crate) in_flight: InFlightRequests,
-    pub(crate) machine: Machine,
+    pub(crate) state_machine: StateMachine,
     /// The first and last offset of each `prepare_append` call whose records are not appended yet.
     pub(crate) prepared: Vec<(i64, i64)>,
     /// The number of snapshot bytes received so far.
-    pub(crate) received: usize,
+    pub(crate) snapshot_bytes_received: usize,
     /// The simulation time at which `handle_timeout` is called next.
-    pub(crate) wake_at: Option<i64>,
+    pub(crate) timer_at: Option<i64>,
     /// The state after the transitions of this incarnation, and the count of transitions.
     pub(crate) state: State,
     pub(crate) generation: u64,
@@ -101,14 +101,14 @@ pub(crate) struct Node {
     pub(crate) observed: Option<Observed>,
     /// For a faulty node: the batches whose control records are hidden from its replica, and the
     /// offset below which they are hidden.
-    pub(crate) unread: BTreeMap<i64, LogBatch>,
-    pub(crate) unread_below: i64,
+    pub(crate) hidden_batches: BTreeMap<i64, LogBatch>,
+    pub(crate) hidden_below: i64,
 }
 
 /// The directory id of a node's `disk`th disk, counted from 0.
-pub(crate) fn directory(index: usize, lost: u32) -> DirectoryId {
+pub(crate) fn directory(index: usize, disk: u32) -> DirectoryId {
     let bits = 0xd000_0000_0000_0000_0000_0000_0000_0001_u128;
-    DirectoryId::from_u128(bits + index as u128 + (u128::from(lost) << 32)).expect("not zero")
+    DirectoryId::from_u128(bits + index as u128 + (u128::from(disk) << 32)).expect("not zero")
 }
 
 pub(crate) fn id(index: usize) -> i32 {

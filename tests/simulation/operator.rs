@@ -10,7 +10,7 @@ impl Cluster {
     pub(crate) fn repair(&mut self, stuck: Stuck) -> Result<(), String> {
         match stuck {
             Stuck::Removed(removed) => self.copy_log(removed),
-            Stuck::LeftBehind(nodes) => self.replace_disks(&nodes),
+            Stuck::AheadOfLeaderEpoch(nodes) => self.replace_disks(&nodes),
             Stuck::PreVotesRejected(nodes) => {
                 nodes.into_iter().try_for_each(|node| self.crash(node))
             }
@@ -36,7 +36,7 @@ impl Cluster {
             let node = &mut self.nodes[index];
             node.config.quorum.local_directory_id = directory(index, 2);
             node.disk = Disk::new(node.key(), VoterSet::empty());
-            self.trace_event(|_| format!("disk    node {index} has another one"));
+            self.trace_event(|_| format!("disk    node {index} gets an empty disk"));
         }
         Ok(())
     }

@@ -10,7 +10,7 @@ pub(crate) enum VoterSource {
     /// The static configuration (`kraft.version` 0).
     Configuration,
     /// The static configuration, until `kraft.version` is upgraded.
-    ConfigurationAtFirst,
+    ConfigurationUntilUpgrade,
 }
 
 impl VoterSource {
@@ -36,18 +36,18 @@ pub(crate) struct Plan {
     /// Whether a node loses its disk and restarts with another one.
     pub(crate) wipes: bool,
     /// Nodes with older versions of the protocol, per 1,000.
-    pub(crate) old: u32,
+    pub(crate) old_release_rate: u32,
     /// Milliseconds between two faults.
     pub(crate) fault_every: i64,
     /// Lost and duplicated messages, per 1,000.
-    pub(crate) lost: u32,
-    pub(crate) duplicated: u32,
+    pub(crate) loss_rate: u32,
+    pub(crate) duplication_rate: u32,
     /// Responses that are replaced by an error, per 1,000.
-    pub(crate) refused: u32,
+    pub(crate) error_rate: u32,
     /// The maximum latency of a message in milliseconds; one in twenty takes twenty times that.
-    pub(crate) delay: u32,
+    pub(crate) max_delay_ms: u32,
     /// The maximum duration of a flush in milliseconds.
-    pub(crate) flush: u32,
+    pub(crate) max_flush_ms: u32,
     /// Writes that fail and crash the node, per 1,000.
     pub(crate) disk_errors: u32,
     /// The maximum clock drift in parts per million.
@@ -66,17 +66,17 @@ impl Plan {
         let nodes = 3 + rng.below(5);
         let is_static = rng.below(6) == 0;
         let wipes = !is_static && rng.below(5) == 0;
-        let least = if wipes { 3 } else { 1 };
-        let voters = (1 + rng.below(nodes)).clamp(least, 5);
+        let min_voters = if wipes { 3 } else { 1 };
+        let voters = (1 + rng.below(nodes)).clamp(min_voters, 5);
         let listeners = 1 + rng.below(2);
         let listeners_known = if is_static { 1 } else { 1 + rng.below(listeners) };
         let is_fault_free = rng.below(8) == 0;
-        let mut up_to = |most: u32| if is_fault_free { 0 } else { rng.number(most + 1) };
+        let mut up_to = |max: u32| if is_fault_free { 0 } else { rng.number(max + 1) };
         Self {
             nodes,
             voters,
             voter_source: match is_static {
-                true if up_to(2) > 0 => VoterSource::ConfigurationAtFirst,
+                true if up_to(2) > 0 => VoterSource::ConfigurationUntilUpgrade,
                 true => VoterSource::Configuration,
                 false => VoterSource::Log,
             },
@@ -84,14 +84,14 @@ impl Plan {
             listeners_known,
             unknown_voters: !is_static && up_to(1) > 0,
             wipes,
-            old: if up_to(3) == 3 { up_to(700) } else { 0 },
-            lost: up_to(150),
-            duplicated: up_to(100),
-            refused: if up_to(2) == 2 { up_to(30) } else { 0 },
+            old_release_rate: if up_to(3) == 3 { up_to(700) } else { 0 },
+            loss_rate: up_to(150),
+            duplication_rate: up_to(100),
+            error_rate: if up_to(2) == 2 { up_to(30) } else { 0 },
             disk_errors: up_to(3),
             skew: up_to(50_000),
-            delay: 1 + up_to(40),
-            flush: up_to(30),
+            max_delay_ms: 1 + up_to(40),
+            max_flush_ms: up_to(30),
             auto_join: up_to(3) == 3,
             fault_every: 300 + i64::from(up_to(3_000)),
             append_every: 20 + i64::from(up_to(200)),
@@ -113,13 +113,13 @@ impl Plan {
             unknown_voters: false,
             auto_join: false,
             wipes: false,
-            old: 0,
+            old_release_rate: 0,
             fault_every: i64::MAX,
-            lost: 0,
-            duplicated: 0,
-            refused: 0,
-            delay: 1,
-            flush: 0,
+            loss_rate: 0,
+            duplication_rate: 0,
+            error_rate: 0,
+            max_delay_ms: 1,
+            max_flush_ms: 0,
             disk_errors: 0,
             skew: 0,
             append_every: 100,

@@ -5,7 +5,7 @@
 //! `maybeHandleCommonResponse`). Its cases count for coverage, and the replica's transitions are
 //! checked against it.
 
-use crate::cases::{MessageCase, MessageEffect, Sender};
+use crate::cases::{MessageCase, MessageEffect, MessageKind};
 use crate::node::{LISTENER, Node};
 use crate::transitions::State;
 use kafka_coordination::ErrorCode;
@@ -22,7 +22,7 @@ pub(crate) enum ExpectedTransition {
     /// It enters this state.
     Enters(State),
     /// The transition depends on more than the epoch and its leader, so it is not checked.
-    Open,
+    Unchecked,
 }
 
 /// The coverage cases of a message, and its expected transition.
@@ -33,16 +33,16 @@ pub(crate) struct Prediction {
 }
 
 /// The receiver's state before the message.
-struct Known<'a> {
+struct Receiver<'a> {
     replica: &'a Replica,
     local_id: i32,
     state: State,
     endpoints: usize,
 }
 
-impl<'a> Known<'a> {
+impl<'a> Receiver<'a> {
     fn new(node: &'a Node) -> Self {
-        let replica = node.replica.as_ref().expect("it is up");
+        let replica = node.replica.as_ref().expect("node is up");
         let state = replica.inspect().state();
         Self {
             replica,
@@ -52,7 +52,7 @@ impl<'a> Known<'a> {
         }
     }
 
-    fn of_voters(&self, leader: i32) -> usize {
+    fn voter_endpoint_count(&self, leader: i32) -> usize {
         self.replica.control_log().voters().endpoints(leader).len()
     }
 
@@ -84,10 +84,10 @@ impl<'a> Known<'a> {
     fn common(&self, error: ErrorCode, leader: Option<i32>, epoch: i32, sent: usize) -> Prediction {
         // A replica ignores a response that names the replica itself as the leader.
         let leader = leader.filter(|leader| *leader != self.local_id);
-        let of_voters = leader.map_or(0, |leader| self.of_voters(leader));
-        let endpoints = if sent == 0 { of_voters } else { sent };
+        let in_voter_set = leader.map_or(0, |leader| self.voter_endpoint_count(leader));
+        let endpoints = if sent == 0 { in_voter_set } else { sent };
         let mut cases = Vec::new();
-        if sent == 0 && of_voters > 0 {
+        if sent == 0 && in_voter_set > 0 {
             cases.push(MessageCase::EndpointsOfVoters);
         }
         let of_error = match error {
@@ -109,10 +109,10 @@ impl<'a> Known<'a> {
         }
         if epoch > self.state.epoch || of_error.is_some() {
             let (effect, expected) = self.message_effect(leader, epoch, endpoints);
-            cases.push(MessageCase::MessageEffect(Sender::Response, effect));
+            cases.push(MessageCase::MessageEffect(MessageKind::Response, effect));
             return Prediction { cases, expected };
         }
-        let mut means = |case, expected| {
+        let mut predict = |case, expected| {
             cases.push(case);
             Prediction { cases: std::mem::take(&mut cases), expected }
         };
@@ -125,31 +125,31 @@ impl<'a> Known<'a> {
         };
         match (leader, self.state.leader) {
             (Some(_), None) if lacks_endpoints => {
-                return means(
+                return predict(
                     case,
                     ExpectedTransition::Enters(State { kind: Unattached, ..follows }),
                 );
             }
-            (Some(_), None) => return means(case, ExpectedTransition::Enters(follows)),
+            (Some(_), None) => return predict(case, ExpectedTransition::Enters(follows)),
             (Some(named), Some(known))
                 if named == known && self.state.kind == Unattached && !lacks_endpoints =>
             {
-                return means(MessageCase::LocatesLeader, ExpectedTransition::Enters(follows));
+                return predict(MessageCase::LeaderEndpointsLearned, ExpectedTransition::Enters(follows));
             }
             _ => {}
         }
         match error {
             ErrorCode::BrokerNotAvailable => {
-                means(MessageCase::BrokerNotAvailable, ExpectedTransition::Stays)
+                predict(MessageCase::BrokerNotAvailable, ExpectedTransition::Stays)
             }
             ErrorCode::InvalidVoterKey => {
-                means(MessageCase::InvalidVoterKey, ExpectedTransition::Stays)
+                predict(MessageCase::InvalidVoterKey, ExpectedTransition::Stays)
             }
             ErrorCode::InvalidRequest => {
-                means(MessageCase::InvalidRequest, ExpectedTransition::Stays)
+                predict(MessageCase::InvalidRequest, ExpectedTransition::Stays)
             }
-            ErrorCode::None => means(MessageCase::Success, ExpectedTransition::Open),
-            _ => means(MessageCase::OtherError, ExpectedTransition::Open),
+            ErrorCode::None => predict(MessageCase::Success, ExpectedTransition::Unchecked),
+            _ => predict(MessageCase::OtherError, ExpectedTransition::Unchecked),
         }
     }
 
@@ -168,61 +168,61 @@ impl<'a> Known<'a> {
     }
 
     fn without_partition(error: ErrorCode) -> Prediction {
-        let is_there = error != ErrorCode::BrokerNotAvailable;
-        let case = if is_there { MessageCase::NoPartition } else { MessageCase::Unavailable };
+        let is_reachable = error != ErrorCode::BrokerNotAvailable;
+        let case = if is_reachable { MessageCase::NoPartition } else { MessageCase::Unavailable };
         Prediction { cases: vec![case], expected: ExpectedTransition::Stays }
     }
 }
 
 /// The expected effect of the response to a request in flight.
 pub(crate) fn of_response(node: &Node, request: &Request, response: &Response) -> Prediction {
-    let known = Known::new(node);
-    let open = Prediction { cases: Vec::new(), expected: ExpectedTransition::Open };
+    let receiver = Receiver::new(node);
+    let unchecked = Prediction { cases: Vec::new(), expected: ExpectedTransition::Unchecked };
     match response {
-        _ if matches!(request, Request::ApiVersions) => open,
+        _ if matches!(request, Request::ApiVersions) => unchecked,
         Response::Failed(error) | Response::Vote(Answer { error, .. })
-            if *error == ErrorCode::UnsupportedVersion && known.state.kind == Prospective =>
+            if *error == ErrorCode::UnsupportedVersion && receiver.state.kind == Prospective =>
         {
-            let epoch = known.state.epoch + 1;
+            let epoch = receiver.state.epoch + 1;
             let candidate = State { kind: Candidate, epoch, leader: None };
             Prediction {
-                cases: vec![MessageCase::NoPreVotes],
+                cases: vec![MessageCase::PreVoteUnsupported],
                 expected: ExpectedTransition::Enters(candidate),
             }
         }
-        Response::Failed(error) => Known::without_partition(*error),
-        Response::Vote(result) => known.for_response(result),
+        Response::Failed(error) => Receiver::without_partition(*error),
+        Response::Vote(result) => receiver.for_response(result),
         Response::BeginQuorumEpoch(result) | Response::EndQuorumEpoch(result) => {
-            known.for_response(result)
+            receiver.for_response(result)
         }
-        Response::Fetch(result) => known.for_response(result),
-        Response::FetchSnapshot(result) => known.for_response(result),
+        Response::Fetch(result) => receiver.for_response(result),
+        Response::FetchSnapshot(result) => receiver.for_response(result),
         Response::UpdateVoter { error, leader_id, epoch, leader_endpoints } => {
-            known.common(*error, *leader_id, *epoch, leader_endpoints.len())
+            receiver.common(*error, *leader_id, *epoch, leader_endpoints.len())
         }
-        _ => open,
+        _ => unchecked,
     }
 }
 
 /// The expected effect of a request.
 pub(crate) fn of_request(node: &Node, request: &Request) -> Prediction {
-    let known = Known::new(node);
+    let receiver = Receiver::new(node);
     let (leader, epoch, sent) = match request {
         Request::BeginQuorumEpoch(begin) => {
             (begin.leader_id, begin.epoch, begin.leader_endpoints.len())
         }
         Request::EndQuorumEpoch(end) => (end.leader_id, end.epoch, end.leader_endpoints.len()),
-        _ => return Prediction { cases: Vec::new(), expected: ExpectedTransition::Open },
+        _ => return Prediction { cases: Vec::new(), expected: ExpectedTransition::Unchecked },
     };
-    let is_another = epoch == known.state.epoch
-        && known.state.leader.is_some_and(|known| known != leader)
-        || leader == known.local_id;
-    if epoch < known.state.epoch || is_another {
+    let is_conflicting = epoch == receiver.state.epoch
+        && receiver.state.leader.is_some_and(|current| current != leader)
+        || leader == receiver.local_id;
+    if epoch < receiver.state.epoch || is_conflicting {
         return Prediction { cases: Vec::new(), expected: ExpectedTransition::Stays };
     }
-    let endpoints = if sent == 0 { known.of_voters(leader) } else { sent };
-    let (effect, expected) = known.message_effect(Some(leader), epoch, endpoints);
-    Prediction { cases: vec![MessageCase::MessageEffect(Sender::Request, effect)], expected }
+    let endpoints = if sent == 0 { receiver.voter_endpoint_count(leader) } else { sent };
+    let (effect, expected) = receiver.message_effect(Some(leader), epoch, endpoints);
+    Prediction { cases: vec![MessageCase::MessageEffect(MessageKind::Request, effect)], expected }
 }
 
 impl ExpectedTransition {
@@ -231,7 +231,7 @@ impl ExpectedTransition {
         match self {
             Self::Stays => entered.is_empty(),
             Self::Enters(state) => entered.first() == Some(&state),
-            Self::Open => true,
+            Self::Unchecked => true,
         }
     }
 }

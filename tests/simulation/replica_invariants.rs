@@ -9,7 +9,7 @@
 //! - Only responses of its leader reset a follower's fetch timeout.
 //! - Every request gets its response in time.
 
-use crate::node::{Machine, Node, Observed};
+use crate::node::{StateMachine, Node, Observed};
 use crate::safety::Safety;
 use crate::transitions::State;
 use kafka_coordination::Monotonic;
@@ -69,13 +69,13 @@ pub(crate) fn check_step(node: &Node, now: &Observed, cause: Cause) -> Result<()
     if now.log_high_watermark < before.log_high_watermark {
         return err("lowers the high watermark of its log");
     }
-    let forgets = matches!(new.kind, ReplicaRole::Leader | ReplicaRole::Resigned);
-    if now.high_watermark < before.high_watermark && (!forgets || new == old) {
+    let may_reset = matches!(new.kind, ReplicaRole::Leader | ReplicaRole::Resigned);
+    if now.high_watermark < before.high_watermark && (!may_reset || new == old) {
         return err("lowers its high watermark");
     }
     let is_same = now.generation == before.generation;
     if is_same && now.fetch_deadline > before.fetch_deadline && cause == Cause::Other {
-        return err("waits longer for its leader");
+        return err("resets its fetch timeout without a response from its leader");
     }
     Ok(())
 }
@@ -121,10 +121,10 @@ pub(crate) fn check_response(
     let (index, disk) = (node.index, node.disk.election());
     let durable = disk.map(|disk| (disk.epoch(), disk.leader_id()));
     // A response for an epoch that has since ended is valid if it names no leader.
-    let is_over = |(epoch, leader): (i32, Option<i32>)| {
+    let is_past_epoch = |(epoch, leader): (i32, Option<i32>)| {
         leader.is_none() && durable.is_some_and(|(now, _)| epoch < now)
     };
-    if sent.is_some_and(|sent| Some(sent) != durable && !is_over(sent)) {
+    if sent.is_some_and(|sent| Some(sent) != durable && !is_past_epoch(sent)) {
         return Err(format!("node {index} responds with {response:?}, and {disk:?} is durable"));
     }
     let (Request::Vote(vote), Response::Vote(result)) = (request, response) else { return Ok(()) };
@@ -173,7 +173,7 @@ pub(crate) fn check(node: &Node, safety: &mut Safety, is_persisting: bool) -> Re
             }
         }
         EpochState::Prospective(_) | EpochState::Candidate(_) if !node.is_voter() => {
-            return Err(format!("node {index} stands for election and is no voter"));
+            return Err(format!("node {index} starts an election but is not a voter"));
         }
         EpochState::Unattached(_) | EpochState::Candidate(_) if endpoints > 0 => {
             return Err(format!("node {index} has endpoints of an unknown leader"));
@@ -187,13 +187,13 @@ fn check_log(node: &Node, replica: &Replica) -> Result<(), String> {
     let (index, log, control) = (node.index, replica.log(), replica.control_log());
     let (start, high_watermark, end) = (log.start_offset(), log.high_watermark(), log.end_offset());
     let first = log.snapshots().first().copied();
-    let is_sound = start <= high_watermark
+    let is_valid = start <= high_watermark
         && high_watermark <= end
         && control.next_offset() == end
         && replica.inspect().state().high_watermark().is_none_or(|offset| offset <= end)
         && first.is_none_or(|first| start <= first.offset || first.offset == 0)
         && (start == 0 || first.is_some_and(|first| first.offset == start));
-    if !is_sound {
+    if !is_valid {
         return Err(format!(
             "the log of node {index} is {log:?}, read up to {}",
             control.next_offset()
@@ -211,18 +211,18 @@ pub(crate) fn check_leader_change(
     leader: Option<i32>,
     epoch: i32,
 ) -> Result<(), String> {
-    let (index, Machine { next_offset, leader: last, .. }) = (node.index, node.machine);
+    let (index, StateMachine { next_offset, leader: last, .. }) = (node.index, node.state_machine);
     let is_new = last.is_none_or(|(last_leader, last_epoch)| {
         epoch > last_epoch || epoch == last_epoch && last_leader.is_none() && leader.is_some()
     });
     if !is_new {
         return Err(format!("node {index} is notified of {leader:?} in {epoch} late"));
     }
-    let replica = node.replica.as_ref().expect("it is up");
-    if let EpochState::Leader(own) = replica.inspect().state()
+    let replica = node.replica.as_ref().expect("node is up");
+    if let EpochState::Leader(leader_state) = replica.inspect().state()
         && leader == Some(node.id())
-        && epoch == own.epoch()
-        && next_offset <= own.epoch_start_offset()
+        && epoch == leader_state.epoch()
+        && next_offset <= leader_state.epoch_start_offset()
     {
         return Err(format!(
             "node {index} is notified that it leads {epoch}, and is at {next_offset}"
@@ -234,27 +234,27 @@ pub(crate) fn check_leader_change(
 /// Checks the invariants of an idle replica.
 pub(crate) fn check_idle(node: &Node, replica: &Replica, clock: Monotonic) -> Result<(), String> {
     let index = node.index;
-    for (id, pending_requests) in &node.pending_requests {
-        let max_wait = match &pending_requests.request {
+    for (id, pending) in &node.pending_requests {
+        let max_wait = match &pending.request {
             Some(Request::Fetch(fetch)) => i64::from(fetch.max_wait_ms),
             Some(Request::AddVoter(_) | Request::RemoveVoter(_) | Request::UpdateVoter(_))
             | None => i64::from(node.config.request_timeout_ms),
             Some(_) => 0,
         };
-        if clock.millis_since(pending_requests.since) > max_wait || max_wait == 0 {
-            return Err(format!("node {index} does not respond to {id:?}: {pending_requests:?}"));
+        if clock.millis_since(pending.since) > max_wait || max_wait == 0 {
+            return Err(format!("node {index} does not respond to {id:?}: {pending:?}"));
         }
     }
     let state = replica.inspect().state();
     if let EpochState::Leader(leader) = state
         && leader.is_resignation_requested()
     {
-        return Err(format!("leader {index} is to resign, and does not"));
+        return Err(format!("leader {index} must resign, but does not"));
     }
     let leads_alone = state.kind() == ReplicaRole::Leader
         && replica.control_log().voters().is_only_voter(&node.key());
     if node.is_voter() && !leads_alone && replica.next_deadline().is_none() {
-        return Err(format!("voter {index} waits forever"));
+        return Err(format!("voter {index} has no deadline"));
     }
     Ok(())
 }
@@ -267,28 +267,28 @@ pub(crate) fn check_log_view(node: &Node) -> Result<(), String> {
     if ends.0 != ends.1 {
         return Err(format!("the log of node {index} ends at {} and not at {}", ends.0, ends.1));
     }
-    let scratch = node.disk.control_log(None);
+    let from_disk = node.disk.control_log(None);
     let control_log = replica.control_log();
     // The two histories may differ before the latest snapshot.
     let from = node.disk.snapshots.keys().map(|id| id.offset - 1).max().unwrap_or(-1);
-    let entries = [&scratch, control_log].into_iter().flat_map(|log| {
+    let entries = [&from_disk, control_log].into_iter().flat_map(|log| {
         let voters = log.voter_sets().map(|(offset, _)| offset);
         voters.chain(log.kraft_versions().map(|(offset, _)| offset)).collect::<Vec<_>>()
     });
     let changes = entries.chain([from]).filter(|offset| *offset >= from);
-    for offset in changes.filter(|offset| *offset < scratch.next_offset()) {
-        let (read, known) = (scratch.voters_at(offset), control_log.voters_at(offset));
-        if read != known || scratch.kraft_version_at(offset) != control_log.kraft_version_at(offset)
+    for offset in changes.filter(|offset| *offset < from_disk.next_offset()) {
+        let (read, known) = (from_disk.voters_at(offset), control_log.voters_at(offset));
+        if read != known || from_disk.kraft_version_at(offset) != control_log.kraft_version_at(offset)
         {
             return Err(format!("node {index} knows {known:?} at {offset}, its log has {read:?}"));
         }
     }
     let view = |log: &ControlLog| (log.voters().clone(), log.kraft_version(), log.next_offset());
-    if view(&scratch) != view(control_log) {
+    if view(&from_disk) != view(control_log) {
         return Err(format!(
             "node {index} reads {:?}, its log has {:?}",
             view(control_log),
-            view(&scratch)
+            view(&from_disk)
         ));
     }
     Ok(())

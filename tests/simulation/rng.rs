@@ -24,11 +24,11 @@ impl Rng {
     }
 
     /// Returns `true` with a probability of `per_thousand` in 1,000.
-    pub(crate) fn happens(&mut self, of_a_thousand: u32) -> bool {
-        self.number(1_000) < of_a_thousand
+    pub(crate) fn chance(&mut self, per_thousand: u32) -> bool {
+        self.number(1_000) < per_thousand
     }
 
-    pub(crate) fn millis(&mut self, most: u32) -> i64 {
-        i64::from(self.number(most + 1))
+    pub(crate) fn millis(&mut self, max: u32) -> i64 {
+        i64::from(self.number(max + 1))
     }
 }

@@ -109,11 +109,11 @@ impl Safety {
             }
             let is_same_epoch = last.epoch() == epoch;
             if is_same_epoch && last.leader_id().is_some() && last.leader_id() != leader {
-                return Err(format!("node {index} forgets the leader of epoch {epoch}"));
+                return Err(format!("node {index} loses the leader of epoch {epoch}"));
             }
             let leads = leader == Some(node.id());
             if is_same_epoch && last.voted_key().is_some() && voted.is_none() && !leads {
-                return Err(format!("node {index} forgets its vote in epoch {epoch}"));
+                return Err(format!("node {index} loses its vote in epoch {epoch}"));
             }
         }
         // A leader has voted for itself, even if that vote was not persisted separately.
@@ -160,7 +160,7 @@ impl Safety {
     /// Checks that a new leader has the votes of a majority, and all records committed in earlier
     /// epochs. A vote may arrive so late that later epochs already exist.
     pub(crate) fn elected(&self, node: &Node) -> Result<(), String> {
-        let replica = node.replica.as_ref().expect("it is up");
+        let replica = node.replica.as_ref().expect("node is up");
         let EpochState::Leader(leader) = replica.inspect().state() else { return Ok(()) };
         let (index, epoch) = (node.index, leader.epoch());
         let has_voted = |id: &i32| {
@@ -183,13 +183,13 @@ impl Safety {
             let held = node.disk.batch_at(batch.base_offset);
             if !held.is_some_and(|held| is_same(held, batch)) {
                 return Err(format!(
-                    "leader {index} misses what is committed: {batch:?}, has {held:?}"
+                    "leader {index} lacks the committed {batch:?}, has {held:?}"
                 ));
             }
         }
         let committed = self.committed[..end].last().map_or(0, |batch| batch.last_offset + 1);
         if node.disk.end_offset() < committed {
-            return Err(format!("leader {index} ends before what is committed"));
+            return Err(format!("leader {index} ends below the committed offset"));
         }
         Ok(())
     }
@@ -206,14 +206,14 @@ impl Safety {
         let before = before.and_then(|end| self.prefixes.get(&end)).copied().unwrap_or(0);
         let (offset, epoch) = index(batch);
         if last.is_some_and(|last| last.epoch > epoch) {
-            return Err(format!("node {} appends {batch:?} behind {last:?}", node.index));
+            return Err(format!("node {} appends {batch:?} after {last:?}", node.index));
         }
         let prefix = digest(before ^ u64::from(epoch.unsigned_abs()), batch);
         let known = *self.prefixes.entry((offset, epoch)).or_insert(prefix);
         if known == prefix {
             return Ok(());
         }
-        Err(format!("the log of node {} is another one up to {offset} in {epoch}", node.index))
+        Err(format!("log matching fails on node {} at {offset} in {epoch}", node.index))
     }
 
     /// Checks that a majority of a leader's voters has flushed the log up to its high watermark
@@ -223,23 +223,23 @@ impl Safety {
         node: &Node,
         offset: i64,
     ) -> Result<(), String> {
-        let replica = node.replica.as_ref().expect("it is up");
+        let replica = node.replica.as_ref().expect("node is up");
         let EpochState::Leader(leader) = replica.inspect().state() else { return Ok(()) };
         if offset <= leader.epoch_start_offset() {
-            return Err(format!("leader {} counts before its epoch: {offset}", node.index));
+            return Err(format!("leader {} commits before its epoch starts: {offset}", node.index));
         }
         let voters = replica.control_log().voters();
         let disks = nodes.iter().flat_map(|node| {
             let now = (node.key(), node.disk.flushed_end());
             // A lost disk has counted towards commits before it was lost.
-            [Some(now), node.lost].into_iter().flatten()
+            [Some(now), node.lost_disk].into_iter().flatten()
         });
         let have = disks.filter(|(key, end)| voters.is_voter(key) && *end >= offset);
         let have = have.count();
         if have >= voters.majority() {
             return Ok(());
         }
-        Err(format!("leader {} counts {offset}, which {have} voters have", node.index))
+        Err(format!("leader {} commits {offset}, flushed by {have} voters", node.index))
     }
 
     /// Checks that some voter still has the last committed batch.
@@ -261,7 +261,7 @@ impl Safety {
     /// records.
     pub(crate) fn committed_at(&mut self, node: &Node, offset: i64) -> Result<u64, String> {
         let index = node.index;
-        let epoch = node.replica.as_ref().expect("it is up").epoch();
+        let epoch = node.replica.as_ref().expect("node is up").epoch();
         let last = self.high_watermarks.entry(node.key()).or_insert((node.incarnation, 0));
         if last.0 == node.incarnation && last.1 > offset {
             return Err(format!(
@@ -303,7 +303,7 @@ impl Safety {
 
     fn commit(&mut self, batch: LogBatch, epoch: i32) -> Result<(), String> {
         if batch.base_offset != self.committed() {
-            return Err(format!("{batch:?} is committed, and what is before it is not"));
+            return Err(format!("{batch:?} is committed before its predecessor"));
         }
         for record in control_records(&batch).unwrap_or_default() {
             match record {
@@ -334,7 +334,7 @@ impl Safety {
 
     /// Checks a node's state machine against the committed log.
     pub(crate) fn applied(&self, node: &Node) -> Result<(), String> {
-        let (offset, state) = (node.machine.next_offset, node.machine.digest);
+        let (offset, state) = (node.state_machine.next_offset, node.state_machine.digest);
         match self.digests.get(&offset) {
             Some(expected) if *expected != state => {
                 Err(format!("the state machine of node {} differs at {offset}", node.index))

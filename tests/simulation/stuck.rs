@@ -54,7 +54,7 @@ impl<'a> Candidacy<'a> {
     }
 
     /// Whether it would be elected if it had not removed itself.
-    fn is_kept_out_by_its_removal(&self, all: &[Self]) -> bool {
+    fn is_unelectable_due_to_removal(&self, all: &[Self]) -> bool {
         let removed = self.before.and_then(|before| before.remove_voter(&self.key).ok());
         removed.as_ref() == Some(self.voters)
             && self.before.is_some_and(|before| self.is_electable_by(before, all))
@@ -71,7 +71,7 @@ pub(crate) enum Stuck {
     PreVotesRejected(Vec<usize>),
     /// These nodes are in later epochs than the leader, a Kafka node that never learns of those
     /// epochs.
-    LeftBehind(Vec<usize>),
+    AheadOfLeaderEpoch(Vec<usize>),
 }
 
 /// Why a cluster is stuck; `None` if it is not, or if a replica is down.
@@ -82,7 +82,7 @@ pub(crate) fn why_stuck(nodes: &[Node]) -> Option<Stuck> {
     let leads = |(_, replica): &&(&Node, &Replica)| replica.role() == ReplicaRole::Leader;
     match replicas.iter().filter(leads).max_by_key(|(_, replica)| replica.epoch()) {
         Some((node, leader)) if node.behaves_like_kafka() => {
-            left_behind(leader, &replicas).map(Stuck::LeftBehind)
+            ahead_of_leader_epoch(leader, &replicas).map(Stuck::AheadOfLeaderEpoch)
         }
         Some(_) => None,
         None => without_leader(&replicas),
@@ -104,7 +104,7 @@ fn without_leader(replicas: &[(&Node, &Replica)]) -> Option<Stuck> {
             .then(|| Stuck::PreVotesRejected(rejecting.iter().map(|it| it.index).collect()));
     }
     let removed =
-        all.iter().filter(|it| it.is_kept_out_by_its_removal(&all)).max_by_key(|it| it.end)?;
+        all.iter().filter(|it| it.is_unelectable_due_to_removal(&all)).max_by_key(|it| it.end)?;
     // Observers may have longer logs, which does not matter: they start no election.
     let is_longest = !all.iter().any(|it| it.is_voter() && it.end >= removed.end);
     is_longest.then_some(Stuck::Removed(removed.index))
@@ -112,7 +112,7 @@ fn without_leader(replicas: &[(&Node, &Replica)]) -> Option<Stuck> {
 
 /// The nodes that are in later epochs than the leader. `None` if one of them, or a receiver of
 /// their vote requests, is among the leader's voters, since the leader would then learn the epoch.
-fn left_behind(leader: &Replica, replicas: &[(&Node, &Replica)]) -> Option<Vec<usize>> {
+fn ahead_of_leader_epoch(leader: &Replica, replicas: &[(&Node, &Replica)]) -> Option<Vec<usize>> {
     let is_later = |replica: &Replica| replica.epoch() > leader.epoch();
     let later: Vec<_> = replicas.iter().filter(|(_, replica)| is_later(replica)).collect();
     let is_in_later_epoch = |key: &ReplicaKey| later.iter().any(|(node, _)| node.key() == *key);

@@ -18,7 +18,7 @@ impl Cluster {
                 first < base && end >= base || first <= last && end > last
             };
             if node.prepared.iter().any(is_torn) {
-                return Err(format!("node {index} tears {:?} apart", node.prepared));
+                return Err(format!("node {index} splits an atomic append: {:?}", node.prepared));
             }
             node.prepared.retain(|(_, end)| *end > last);
         }
@@ -34,55 +34,55 @@ impl Cluster {
     /// Checks the replica's view of its log against the disk, unless an append is still pending:
     /// the log index is ahead of the disk until then.
     fn check_voter_history(&self, index: usize) -> Result<(), String> {
-        let has_own = self.fault_of(index).is_some_and(Fault::affects_log_view);
+        let has_faulty_log_view = self.fault_of(index).is_some_and(Fault::affects_log_view);
         let node = &self.nodes[index];
         let is_ahead = node
             .replica
             .as_ref()
             .is_none_or(|replica| replica.log().end_offset() != node.disk.end_offset());
-        if has_own || is_ahead { Ok(()) } else { check_log_view(node) }
+        if has_faulty_log_view || is_ahead { Ok(()) } else { check_log_view(node) }
     }
 
     pub(crate) fn truncate(&mut self, index: usize, end_offset: i64) -> Result<(), String> {
         let fault = self.fault_of(index);
         let (now, node) = (self.now, &mut self.nodes[index]);
         let clock = node.clock(now);
-        let replica = node.replica.as_ref().expect("it is up");
+        let replica = node.replica.as_ref().expect("node is up");
         if end_offset < replica.log().high_watermark() && fault.is_none() {
-            return Err(format!("node {index} cuts off what is committed, at {end_offset}"));
+            return Err(format!("node {index} truncates committed records at {end_offset}"));
         }
         let end_offset = if fault == Some(Fault::NotTruncated) {
             end_offset
         } else {
             node.disk.truncate(end_offset)
         };
-        let replica = node.replica.as_mut().expect("it is up");
+        let replica = node.replica.as_mut().expect("node is up");
         replica.truncated(end_offset, &mut node.random, clock);
-        self.trace_event(|_| format!("log     node {index} cut off at {end_offset}"));
+        self.trace_event(|_| format!("log     node {index} truncated to {end_offset}"));
         self.check_voter_history(index)
     }
 
     pub(crate) fn deliver(&mut self, index: usize, from: i64, to: i64) -> Result<(), String> {
         let (now, node) = (self.now, &mut self.nodes[index]);
-        if node.machine.next_offset != from {
+        if node.state_machine.next_offset != from {
             return Err(format!(
                 "node {index} is at {}, and gets {from}",
-                node.machine.next_offset
+                node.state_machine.next_offset
             ));
         }
-        let replica = node.replica.as_ref().expect("it is up");
+        let replica = node.replica.as_ref().expect("node is up");
         if to > replica.log().high_watermark() {
-            return Err(format!("node {index} delivers {to}, which it does not know committed"));
+            return Err(format!("node {index} delivers {to}, above its high watermark"));
         }
-        while node.machine.next_offset < to {
-            let offset = node.machine.next_offset;
+        while node.state_machine.next_offset < to {
+            let offset = node.state_machine.next_offset;
             let batch = node.disk.batch_at(offset).filter(|batch| batch.base_offset == offset);
             let batch = batch.ok_or_else(|| format!("node {index} has no batch at {offset}"))?;
-            node.machine.digest = digest(node.machine.digest, batch);
-            node.machine.next_offset = batch.last_offset + 1;
+            node.state_machine.digest = digest(node.state_machine.digest, batch);
+            node.state_machine.next_offset = batch.last_offset + 1;
         }
         let clock = node.clock(now);
-        let replica = node.replica.as_mut().expect("it is up");
+        let replica = node.replica.as_mut().expect("node is up");
         replica.applied(to, &mut node.random, clock);
         self.safety.applied(&self.nodes[index])
     }
@@ -91,17 +91,17 @@ impl Cluster {
     /// its leadership.
     pub(crate) fn load(&mut self, index: usize, id: OffsetAndEpoch) -> Result<(), String> {
         let (now, node) = (self.now, &mut self.nodes[index]);
-        let replica = node.replica.as_ref().expect("it is up");
+        let replica = node.replica.as_ref().expect("node is up");
         let epoch = replica.epoch();
-        if node.machine.leader == Some((Some(node.id()), epoch)) {
+        if node.state_machine.leader == Some((Some(node.id()), epoch)) {
             return Err(format!("leader {index} loads snapshot {id}"));
         }
         let snapshot = node.disk.snapshots.get(&id);
         let snapshot = snapshot.ok_or_else(|| format!("node {index} has no snapshot {id}"))?;
-        node.machine.next_offset = id.offset;
-        node.machine.digest = snapshot.digest;
+        node.state_machine.next_offset = id.offset;
+        node.state_machine.digest = snapshot.digest;
         let clock = node.clock(now);
-        let replica = node.replica.as_mut().expect("it is up");
+        let replica = node.replica.as_mut().expect("node is up");
         replica.applied(id.offset, &mut node.random, clock);
         self.safety.applied(&self.nodes[index])
     }
@@ -111,17 +111,17 @@ impl Cluster {
         let snapshot = self.safety.snapshot(id).cloned();
         let snapshot = snapshot.ok_or_else(|| format!("no node has taken snapshot {id}"))?;
         let (now, node) = (self.now, &mut self.nodes[index]);
-        if node.received != SNAPSHOT_SIZE {
-            return Err(format!("node {index} has {} bytes of a snapshot", node.received));
+        if node.snapshot_bytes_received != SNAPSHOT_SIZE {
+            return Err(format!("node {index} has {} bytes of a snapshot", node.snapshot_bytes_received));
         }
-        node.received = 0;
+        node.snapshot_bytes_received = 0;
         let control = snapshot.control.clone();
         node.disk.snapshots.insert(id, snapshot);
         if fault != Some(Fault::SnapshotKeepsLog) {
             node.disk.restart_at(id);
         }
         let clock = node.clock(now);
-        let replica = node.replica.as_mut().expect("it is up");
+        let replica = node.replica.as_mut().expect("node is up");
         replica.snapshot_installed(id, control, &mut node.random, clock);
         self.trace_event(|_| format!("log     node {index} starts at snapshot {id}"));
         self.check_voter_history(index)

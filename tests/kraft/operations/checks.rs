@@ -1,6 +1,6 @@
 //! Executes a replica's effects, and checks its invariants.
 
-use super::{Host, Outcome, Sent, observe};
+use super::{Host, Completion, SentRequest, observe};
 use kafka_coordination::kraft::inside::EpochState;
 use kafka_coordination::kraft::message::{Answer, Node, Request};
 use kafka_coordination::kraft::voters::Endpoints;
@@ -10,10 +10,10 @@ use kafka_coordination::kraft::{
 
 impl Host<'_> {
     pub(super) fn execute_effects(&mut self) {
-        let most = 100 + 4 * self.waiting.len() + self.disk.log.len();
+        let max_effects = 100 + 4 * self.pending_requests.len() + self.disk.log.len();
         for count in 0.. {
             let Some(effect) = self.replica.poll_effect() else { return };
-            assert!(count < most, "too many effects at once");
+            assert!(count < max_effects, "too many effects at once");
             self.execute_effect(effect);
         }
     }
@@ -29,7 +29,7 @@ impl Host<'_> {
                 self.send(correlation, &to, request);
             }
             ReplicaEffect::Reply { request, reply } => {
-                assert!(self.waiting.remove(&request), "{request:?} has two responses");
+                assert!(self.pending_requests.remove(&request), "{request:?} has two responses");
                 self.check_reply(&reply);
             }
             ReplicaEffect::Append(batch) => {
@@ -37,51 +37,51 @@ impl Host<'_> {
                 let newest = self.disk.log.last().map_or(0, |batch| batch.epoch);
                 assert!(
                     batch.epoch >= newest && batch.epoch <= self.durable_epoch(),
-                    "a batch of an epoch that is over or to come"
+                    "the batch's epoch is below the log's or above the durable epoch"
                 );
                 self.disk.log.push(batch);
             }
             ReplicaEffect::Flush { end_offset } => {
-                self.outcomes.push_back(Outcome::Flushed(end_offset));
+                self.completions.push_back(Completion::Flushed(end_offset));
             }
             ReplicaEffect::Truncate { end_offset } => {
-                assert!(end_offset >= self.observed.high_watermark, "what is committed is cut off");
-                self.outcomes.push_back(Outcome::Truncated(end_offset));
+                assert!(end_offset >= self.observed.high_watermark, "truncates committed data");
+                self.completions.push_back(Completion::Truncated(end_offset));
             }
             ReplicaEffect::HighWatermark(offset) => {
                 assert!(
-                    offset >= self.reported,
+                    offset >= self.reported_high_watermark,
                     "the high watermark went back: {offset} after {}",
-                    self.reported
+                    self.reported_high_watermark
                 );
-                self.reported = offset;
+                self.reported_high_watermark = offset;
             }
-            ReplicaEffect::InstallSnapshot(id) => self.outcomes.push_back(Outcome::Installed(id)),
+            ReplicaEffect::InstallSnapshot(id) => self.completions.push_back(Completion::Installed(id)),
             ReplicaEffect::Deliver { from, to } => {
                 assert!(
                     self.applied.is_none_or(|next| from == next) && from < to,
-                    "a gap in what is delivered"
+                    "a gap in the delivered offsets"
                 );
-                assert!(to <= self.replica.log().high_watermark(), "it is not committed");
+                assert!(to <= self.replica.log().high_watermark(), "delivers uncommitted data");
                 self.applied = Some(to);
-                self.outcomes.push_back(Outcome::Applied(to));
+                self.completions.push_back(Completion::Applied(to));
             }
             ReplicaEffect::LoadSnapshot(id) => {
                 assert!(
                     self.applied.is_none_or(|next| next < id.offset),
-                    "a snapshot of what was delivered"
+                    "loads a snapshot of records that were already delivered"
                 );
                 self.applied = Some(id.offset);
-                self.outcomes.push_back(Outcome::Applied(id.offset));
+                self.completions.push_back(Completion::Applied(id.offset));
             }
             ReplicaEffect::LeaderChanged { epoch, .. } => {
                 assert!(
-                    epoch >= self.announced,
+                    epoch >= self.notified_epoch,
                     "the state machine is notified of an earlier epoch"
                 );
-                self.announced = epoch;
+                self.notified_epoch = epoch;
             }
-            ReplicaEffect::ShutdownCompleted { .. } => self.is_over = true,
+            ReplicaEffect::ShutdownCompleted { .. } => self.is_stopped = true,
             _ => {}
         }
     }
@@ -107,40 +107,40 @@ impl Host<'_> {
             _ => self.durable_epoch(),
         };
         assert!(epoch <= self.durable_epoch(), "the epoch is not durable: {request:?}");
-        let role = self.replica.inspect().generation();
+        let generation = self.replica.inspect().generation();
         let timeout_ms = i64::from(self.config.request_timeout_ms);
         let now = self.now;
-        let is_awaited = |(_, _, at, then): &Sent| {
-            *then == role && now.millis_since(*at) < timeout_ms && now >= *at
+        let is_awaited = |(_, _, at, sent_generation): &SentRequest| {
+            *sent_generation == generation && now.millis_since(*at) < timeout_ms && now >= *at
         };
-        let (awaited, over) = std::mem::take(&mut self.sent).into_iter().partition(is_awaited);
-        let over: Vec<_> = over;
+        let (awaited, expired) = std::mem::take(&mut self.sent).into_iter().partition(is_awaited);
+        let expired: Vec<_> = expired;
         self.sent = awaited;
-        self.late.extend(over);
+        self.stale.extend(expired);
         let is_fetch = |it: &Request| matches!(it, Request::Fetch(_) | Request::FetchSnapshot(_));
         let fetches = self.sent.iter().filter(|(_, sent, ..)| is_fetch(sent)).count();
         let is_first = fetches == 0 || !is_fetch(&request);
         assert!(is_first, "a second fetch, to {to:?}: {:?}", self.sent);
-        self.sent.push((correlation, request, now, role));
+        self.sent.push((correlation, request, now, generation));
     }
 
     /// Checks that the epoch and the leader in a response are durable.
     pub(super) fn check_reply(&self, reply: &Reply) {
-        fn claimed<T>(response: &Answer<T>) -> Option<(i32, Option<i32>)> {
+        fn epoch_and_leader<T>(response: &Answer<T>) -> Option<(i32, Option<i32>)> {
             response.partition.as_ref().map(|partition| (partition.epoch, partition.leader_id))
         }
-        let claimed = match reply {
-            Reply::Vote(response) => claimed(response),
+        let epoch_and_leader = match reply {
+            Reply::Vote(response) => epoch_and_leader(response),
             Reply::BeginQuorumEpoch(response) | Reply::EndQuorumEpoch(response) => {
-                claimed(response)
+                epoch_and_leader(response)
             }
-            Reply::Fetch(response) => claimed(response),
-            Reply::FetchSnapshot(response) => claimed(response),
+            Reply::Fetch(response) => epoch_and_leader(response),
+            Reply::FetchSnapshot(response) => epoch_and_leader(response),
             _ => None,
         };
         let disk = self.disk.election.as_ref();
         let durable = disk.map(|disk| (disk.epoch(), disk.leader_id()));
-        assert!(claimed.is_none() || claimed == durable, "{reply:?}, and {disk:?} is durable");
+        assert!(epoch_and_leader.is_none() || epoch_and_leader == durable, "{reply:?}, and {disk:?} is durable");
     }
 
     pub(super) fn check(&mut self) {
@@ -159,18 +159,18 @@ impl Host<'_> {
                 "two votes in an epoch"
             );
         }
-        let durable = self.disk.election.as_ref().expect("a start writes it");
+        let durable = self.disk.election.as_ref().expect("persisted at startup");
         let state_now = state.election();
         let summary = |it: &ElectionState| (it.epoch(), it.leader_id(), it.voted_key());
         let is_same = summary(durable) == summary(&state_now);
         // The election state file of a leader that restarts as resigned may contain a vote.
         assert!(
             is_same || matches!(state, EpochState::Resigned(_)),
-            "what is durable is another state: {state_now:?}"
+            "the durable election state differs from {state_now:?}"
         );
         match state {
             EpochState::Follower(follower) => {
-                assert!(!follower.leader_endpoints().is_empty(), "a leader that is nowhere");
+                assert!(!follower.leader_endpoints().is_empty(), "no leader endpoints");
                 assert_ne!(
                     Some(follower.leader_id()),
                     self.config.quorum.local_id,
@@ -181,26 +181,26 @@ impl Host<'_> {
                 let start = leader.epoch_start_offset();
                 assert!(
                     leader.high_watermark().is_none_or(|offset| offset > start),
-                    "a record of an earlier epoch commits nothing"
+                    "the high watermark is not above the epoch start offset"
                 );
-                let is_begun = log.last_fetched_epoch() == now.epoch;
-                assert!(is_begun, "a leader whose epoch is not begun: {log:?}");
+                let is_epoch_started = log.last_fetched_epoch() == now.epoch;
+                assert!(is_epoch_started, "the log does not end in the leader's epoch: {log:?}");
             }
             EpochState::Unattached(_) | EpochState::Candidate(_) => {
                 assert!(
                     state.leader_endpoints().is_none_or(Endpoints::is_empty),
-                    "it could follow"
+                    "knows the leader's endpoints but is not a follower"
                 );
             }
             _ => {}
         }
         assert!(now.high_watermark >= before.high_watermark, "the high watermark went back");
-        assert!(log.start_offset() <= log.high_watermark(), "it starts after its high watermark");
-        assert!(log.high_watermark() <= log.end_offset(), "it is committed beyond its end");
+        assert!(log.start_offset() <= log.high_watermark(), "log start offset > high watermark");
+        assert!(log.high_watermark() <= log.end_offset(), "high watermark > log end offset");
         let is_replaced = self
-            .outcomes
+            .completions
             .iter()
-            .any(|it| matches!(it, Outcome::Truncated(_) | Outcome::Installed(_)));
+            .any(|it| matches!(it, Completion::Truncated(_) | Completion::Installed(_)));
         if !is_replaced && replica.fatal().is_none() {
             let disk = self.disk.end_offset();
             assert_eq!(log.end_offset(), disk, "{log:?} {:?}", self.disk.snapshots.keys());
@@ -228,28 +228,28 @@ impl Host<'_> {
             ) => {}
             Some(other) => panic!("{other:?}"),
         }
-        self.is_over |= replica.fatal().is_some();
+        self.is_stopped |= replica.fatal().is_some();
         self.observed = now;
     }
 
     /// Advances time, and checks that every pending request gets its response. A clock that has
     /// gone back is first reset to its maximum, because deadlines do not move back with it.
     pub(super) fn run_until_idle(&mut self) {
-        self.now = self.now.max(self.latest);
+        self.now = self.now.max(self.max_now);
         for _ in 0..4 {
-            while !self.outcomes.is_empty() && !self.is_over {
+            while !self.completions.is_empty() && !self.is_stopped {
                 self.complete_operation();
                 self.execute_effects();
                 self.check();
             }
-            if self.is_over || self.now.as_millis() > i64::MAX / 2 {
+            if self.is_stopped || self.now.as_millis() > i64::MAX / 2 {
                 break;
             }
             self.now = self.now.saturating_add(1 << 32);
             self.tick();
             self.check();
         }
-        let is_cut_short = self.replica.fatal().is_some() || self.now.as_millis() > i64::MAX / 2;
-        assert!(is_cut_short || self.waiting.is_empty(), "no response: {:?}", self.waiting);
+        let is_aborted = self.replica.fatal().is_some() || self.now.as_millis() > i64::MAX / 2;
+        assert!(is_aborted || self.pending_requests.is_empty(), "no response: {:?}", self.pending_requests);
     }
 }

@@ -34,14 +34,14 @@ impl Disk {
 
     pub(super) fn control_log(&self) -> ControlLog {
         let mut control = ControlLog::new(VoterSet::empty());
-        let (id, records) = self.snapshots.last_key_value().expect("there is one");
-        control.load_snapshot(id.offset, records.iter().cloned()).expect("it was read before");
+        let (id, records) = self.snapshots.last_key_value().expect("a snapshot exists");
+        control.load_snapshot(id.offset, records.iter().cloned()).expect("valid control records");
         for batch in self.log.iter().filter(|batch| batch.base_offset >= id.offset) {
-            let read = match control_of(batch) {
+            let read = match control_records(batch) {
                 Some(records) => control.on_control_batch(batch.base_offset, records),
                 None => control.on_data(batch.base_offset, batch.last_offset),
             };
-            read.expect("it was read before");
+            read.expect("valid control records");
         }
         control
     }
@@ -70,7 +70,7 @@ impl Disk {
     }
 }
 
-pub(super) fn control_of(batch: &LogBatch) -> Option<&[ControlRecord]> {
+pub(super) fn control_records(batch: &LogBatch) -> Option<&[ControlRecord]> {
     match &batch.content {
         BatchContent::Control(records) | BatchContent::Encoded { control: Some(records), .. } => {
             Some(records)

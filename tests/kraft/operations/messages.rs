@@ -13,15 +13,15 @@ use kafka_coordination::kraft::voters::{ListenerName, SupportedVersions};
 
 impl Host<'_> {
     pub(super) fn receive_request(&mut self) {
-        let id = self.request();
+        let id = self.new_request_id();
         let header = RequestHeader {
             cluster_id: if self.input.is_rare() { Some("other") } else { Some("cluster") },
             is_metadata_partition: !self.input.is_rare(),
             version: i16::from(self.input.byte() % 20),
             listener: ListenerName::new(if self.input.is_rare() { "X" } else { LISTENER }),
         };
-        let (sender, meant, epoch) = (self.input.key(), self.input.key(), self.epoch());
-        let voter = self.input.is_rare().then_some(meant);
+        let (sender, addressee, epoch) = (self.input.key(), self.input.key(), self.epoch());
+        let voter = self.input.is_rare().then_some(addressee);
         let leader_endpoints = self.input.endpoints(sender.id);
         match self.input.below(6) {
             0 | 1 => {
@@ -103,15 +103,15 @@ impl Host<'_> {
 
     pub(super) fn respond(&mut self) {
         // Some requests get two responses, or a late response.
-        let is_late = self.input.is_rare();
-        let (sent, late) = (&mut self.sent, &mut self.late);
-        let from = if is_late { &mut *late } else { sent };
+        let is_stale = self.input.is_rare();
+        let (sent, stale) = (&mut self.sent, &mut self.stale);
+        let from = if is_stale { &mut *stale } else { sent };
         if from.is_empty() {
             return;
         }
         let (correlation, request, ..) = from.remove(self.input.below(from.len()));
-        late.push((correlation, request.clone(), self.now, 0));
-        late.truncate(8);
+        stale.push((correlation, request.clone(), self.now, 0));
+        stale.truncate(8);
         let response = match request {
             _ if self.input.is_rare() => Response::Failed(match self.input.below(3) {
                 0 => ErrorCode::UnsupportedVersion,
@@ -125,7 +125,7 @@ impl Host<'_> {
             Request::BeginQuorumEpoch(_) => Response::BeginQuorumEpoch(self.random_response(())),
             Request::EndQuorumEpoch(_) => Response::EndQuorumEpoch(self.random_response(())),
             Request::Fetch(_) => {
-                let fetched = self.fetched();
+                let fetched = self.random_fetch_body();
                 Response::Fetch(self.random_response(fetched))
             }
             Request::FetchSnapshot(fetch) => {
@@ -157,7 +157,7 @@ impl Host<'_> {
         self.replica.handle_response(correlation, response, &mut self.input, self.now);
     }
 
-    pub(super) fn fetched(&mut self) -> FetchedRecords<Vec<LogBatch>> {
+    pub(super) fn random_fetch_body(&mut self) -> FetchedRecords<Vec<LogBatch>> {
         let mut base_offset = self.replica.log().end_offset();
         let epoch = self.replica.epoch();
         let records = (0..self.input.below(4)).map(|_| {
@@ -169,8 +169,8 @@ impl Host<'_> {
             let base =
                 if self.input.is_rare() { self.input.near(base_offset) } else { base_offset };
             let last_offset = base.saturating_add(count - 1);
-            let is_wrong = self.input.is_rare();
-            let last_offset = if is_wrong { self.input.near(last_offset) } else { last_offset };
+            let is_invalid = self.input.is_rare();
+            let last_offset = if is_invalid { self.input.near(last_offset) } else { last_offset };
             base_offset = last_offset.saturating_add(1);
             let bytes = Bytes::new();
             let content = BatchContent::Encoded { bytes, control };

@@ -29,11 +29,11 @@ use std::collections::{BTreeSet, VecDeque};
 const LISTENER: &str = "CONTROLLER";
 
 /// The number of calls at one instant after which a replica counts as spinning.
-const CALLS: usize = 20;
+const MAX_CALLS_AT_ONCE: usize = 20;
 
 /// The completion of a host operation that the replica waits for.
 #[derive(Debug)]
-enum Outcome {
+enum Completion {
     Flushed(i64),
     Truncated(i64),
     Installed(OffsetAndEpoch),
@@ -50,7 +50,7 @@ struct Observed {
 }
 
 /// A request of the replica, with its send time and the replica's state generation at that time.
-type Sent = (Correlation, Request, Monotonic, u64);
+type SentRequest = (Correlation, Request, Monotonic, u64);
 
 /// The code around the replica: it supplies inputs, executes effects and checks invariants.
 struct Host<'a> {
@@ -59,28 +59,28 @@ struct Host<'a> {
     replica: Replica,
     now: Monotonic,
     /// The maximum of `now` before the clock went back.
-    latest: Monotonic,
+    max_now: Monotonic,
     disk: Disk,
-    outcomes: VecDeque<Outcome>,
-    sent: Vec<Sent>,
+    completions: VecDeque<Completion>,
+    sent: Vec<SentRequest>,
     /// Sent requests whose responses the replica no longer expects.
-    late: Vec<Sent>,
+    stale: Vec<SentRequest>,
     /// The received requests that have no response yet.
-    waiting: BTreeSet<RequestId>,
+    pending_requests: BTreeSet<RequestId>,
     next_request: u64,
     observed: Observed,
     /// The next offset that the state machine needs.
     applied: Option<i64>,
-    reported: i64,
-    announced: i32,
-    is_over: bool,
+    reported_high_watermark: i64,
+    notified_epoch: i32,
+    is_stopped: bool,
 }
 
 /// Feeds a replica the inputs that `bytes` encodes, then advances time until it is idle.
 pub(crate) fn run_input(bytes: &[u8]) {
     let mut host = Host::new(Input(bytes));
     host.execute_effects();
-    while !host.input.0.is_empty() && !host.is_over {
+    while !host.input.0.is_empty() && !host.is_stopped {
         host.step();
         host.execute_effects();
         host.check();
@@ -104,7 +104,7 @@ impl<'a> Host<'a> {
         let key = ReplicaKey::new(1, DirectoryId::from_u128(0xd1).expect("not zero"));
         let quorum = QuorumConfig {
             local_id: (!input.is_rare()).then_some(1),
-            local_directory_id: key.directory_id.expect("it has one"),
+            local_directory_id: key.directory_id.expect("has a directory id"),
             local_endpoints: Endpoints::new([Endpoint::new(LISTENER, "h1", 9_000)]),
             supported_versions: SupportedVersions::ALL,
             election_timeout_ms: [1_000, 1, 0, 50][input.below(4)],
@@ -132,17 +132,17 @@ impl<'a> Host<'a> {
             config,
             replica,
             now,
-            latest: now,
+            max_now: now,
             disk,
-            outcomes: VecDeque::new(),
+            completions: VecDeque::new(),
             sent: Vec::new(),
-            late: Vec::new(),
-            waiting: BTreeSet::new(),
+            stale: Vec::new(),
+            pending_requests: BTreeSet::new(),
             next_request: 0,
             applied: None,
-            reported: 0,
-            announced: 0,
-            is_over: false,
+            reported_high_watermark: 0,
+            notified_epoch: 0,
+            is_stopped: false,
         }
     }
 
@@ -156,9 +156,9 @@ impl<'a> Host<'a> {
         OffsetAndEpoch::new(self.input.near(end.offset), self.input.near_i32(end.epoch))
     }
 
-    fn request(&mut self) -> RequestId {
+    fn new_request_id(&mut self) -> RequestId {
         self.next_request += 1;
-        self.waiting.insert(RequestId(self.next_request));
+        self.pending_requests.insert(RequestId(self.next_request));
         RequestId(self.next_request)
     }
 
@@ -168,12 +168,12 @@ impl<'a> Host<'a> {
             6..14 => self.respond(),
             14..18 => self.complete_operation(),
             18..20 => self.append(),
-            20 => self.change(),
+            20 => self.change_voters(),
             21 => self.admin_operation(),
             22 => self.snapshot(),
             23 if self.input.is_rare() => self.crash(),
             24 if self.input.is_rare() => {
-                self.latest = self.latest.max(self.now);
+                self.max_now = self.max_now.max(self.now);
                 self.now = Monotonic::from_millis(self.input.near(self.now.as_millis()));
                 self.replica.handle_timeout(&mut self.input, self.now);
             }
@@ -200,56 +200,56 @@ impl<'a> Host<'a> {
             if next.is_none_or(|next| next > self.now) || self.now.as_millis() == i64::MAX {
                 break;
             }
-            assert!(call < CALLS, "it turns round and round: {:?}", self.replica.inspect().state());
+            assert!(call < MAX_CALLS_AT_ONCE, "the replica spins: {:?}", self.replica.inspect().state());
         }
         // A replica that is not the only voter always has a deadline.
         let state = self.replica.inspect().state();
         let may_idle = self.replica.fatal().is_some()
-            || self.is_over
+            || self.is_stopped
             || self.replica.inspect().is_only_voter(self.replica.latest_voters())
-            || self.outcomes.iter().any(|outcome| !matches!(outcome, Outcome::Applied(_)));
-        assert!(may_idle || self.replica.next_deadline().is_some(), "it sleeps forever: {state:?}");
+            || self.completions.iter().any(|completion| !matches!(completion, Completion::Applied(_)));
+        assert!(may_idle || self.replica.next_deadline().is_some(), "no deadline: {state:?}");
     }
 
     /// Completes the oldest operation that the replica waits for.
     pub(super) fn complete_operation(&mut self) {
         let (random, now) = (&mut self.input, self.now);
-        match self.outcomes.pop_front() {
+        match self.completions.pop_front() {
             None => {}
-            Some(Outcome::Flushed(end)) => {
+            Some(Completion::Flushed(end)) => {
                 self.disk.flushed = self.disk.flushed.max(end.min(self.disk.end_offset()));
                 self.replica.flushed(end, random, now);
             }
-            Some(Outcome::Truncated(end)) => {
+            Some(Completion::Truncated(end)) => {
                 self.disk.truncate(end);
                 self.replica.truncated(self.disk.end_offset(), random, now);
             }
-            Some(Outcome::Installed(snapshot)) => {
+            Some(Completion::Installed(snapshot)) => {
                 let records = random.control();
                 let mut read = ControlLog::new(VoterSet::empty());
-                let is_sound = read.load_snapshot(snapshot.offset, records.clone()).is_ok();
-                let records = if is_sound { records } else { Vec::new() };
+                let is_valid = read.load_snapshot(snapshot.offset, records.clone()).is_ok();
+                let records = if is_valid { records } else { Vec::new() };
                 self.disk.log.clear();
                 self.disk.snapshots.clear();
                 self.disk.snapshots.insert(snapshot, records.clone());
                 (self.disk.start_offset, self.disk.flushed) = (snapshot.offset, snapshot.offset);
                 self.replica.snapshot_installed(snapshot, records, random, now);
             }
-            Some(Outcome::Applied(next)) => self.replica.applied(next, random, now),
+            Some(Completion::Applied(next)) => self.replica.applied(next, random, now),
         }
     }
 
     pub(super) fn append(&mut self) {
         let epoch = self.epoch();
         let records = (0..self.input.below(4)).map(|_| Bytes::from(vec![1; self.input.below(90)]));
-        let _refused = self.replica.prepare_append(epoch, records.collect(), self.now);
+        let _rejected = self.replica.prepare_append(epoch, records.collect(), self.now);
         if self.input.flag() {
-            let _refused = self.replica.schedule_append(self.now);
+            let _rejected = self.replica.schedule_append(self.now);
         }
     }
 
-    pub(super) fn change(&mut self) {
-        let (id, voter) = (self.request(), self.input.key());
+    pub(super) fn change_voters(&mut self) {
+        let (id, voter) = (self.new_request_id(), self.input.key());
         let cluster_id = (!self.input.is_rare()).then_some("cluster");
         let endpoints = self.input.endpoints(voter.id);
         let (leader_epoch, listener) = (self.epoch(), ListenerName::new(LISTENER));
@@ -293,14 +293,14 @@ impl<'a> Host<'a> {
             }
             _ => {
                 let (level, mode) = (KRaftVersion::V1, UpgradeMode::Apply);
-                let _refused = self.replica.upgrade_kraft_version(epoch, level, mode, self.now);
+                let _rejected = self.replica.upgrade_kraft_version(epoch, level, mode, self.now);
             }
         }
     }
 
     /// Creates a snapshot at the end of a batch, or deletes the log before the latest snapshot.
     pub(super) fn snapshot(&mut self) {
-        if self.outcomes.iter().any(|outcome| !matches!(outcome, Outcome::Applied(_))) {
+        if self.completions.iter().any(|completion| !matches!(completion, Completion::Applied(_))) {
             return;
         }
         if self.input.flag() && !self.disk.log.is_empty() {
@@ -328,17 +328,17 @@ impl<'a> Host<'a> {
         self.now = self.now.saturating_add(self.input.byte().into());
         let started = Replica::start(self.config.clone(), storage, &mut self.input, self.now);
         self.replica = started.expect("it starts on its own disk");
-        self.outcomes.clear();
+        self.completions.clear();
         self.sent.clear();
-        self.late.clear();
-        self.waiting.clear();
-        (self.applied, self.reported, self.announced) = (None, 0, 0);
+        self.stale.clear();
+        self.pending_requests.clear();
+        (self.applied, self.reported_high_watermark, self.notified_epoch) = (None, 0, 0);
         let before = std::mem::replace(&mut self.observed, observe(&self.replica));
         assert!(self.observed.epoch >= before.epoch, "the epoch went back");
         if self.observed.epoch == before.epoch && self.observed.leader_id.is_none() {
             assert!(
                 before.voted.is_none() || self.observed.voted == before.voted,
-                "two votes over a crash"
+                "the vote changed across a crash"
             );
         }
     }

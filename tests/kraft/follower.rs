@@ -2,7 +2,7 @@
 
 use crate::host::{Host, config, empty_fetch_response, key, storage, voter};
 use crate::peers::Transition;
-use crate::peers::{fetch_failed, fetched, led_by, not_leader, peer_response, voted};
+use crate::peers::{fetch_failed, fetch_response, led_by, not_leader, peer_response, vote_response};
 use crate::random::ZeroRandom;
 use bytes::Bytes;
 use kafka_coordination::ErrorCode;
@@ -59,7 +59,7 @@ pub(super) fn truncate(host: &mut Host) -> i64 {
         ReplicaEffect::Truncate { end_offset } => Some(*end_offset),
         _ => None,
     });
-    let end = end.expect("the log is to be cut");
+    let end = end.expect("a truncation is requested");
     host.replica.truncated(end, &mut ZeroRandom, host.now);
     end
 }
@@ -102,14 +102,14 @@ fn a_high_watermark_is_applied_without_records_and_sent_with_the_next_fetch() {
     let mut host = Host::follower();
     let (correlation, _, _, known) = next_fetch(&mut host);
     assert_eq!(known, KnownHighWatermark::Unknown);
-    host.respond(correlation, fetched(2, 5, empty_fetch_response(Some(4))));
+    host.respond(correlation, fetch_response(2, 5, empty_fetch_response(Some(4))));
     assert_eq!(host.delivered(), [(0, 4)]);
     let (correlation, _, _, known) = next_fetch(&mut host);
     assert_eq!(known, KnownHighWatermark::At(4));
     // A high watermark beyond the local log is capped at the log end offset.
-    host.respond(correlation, fetched(2, 5, empty_fetch_response(Some(99))));
+    host.respond(correlation, fetch_response(2, 5, empty_fetch_response(Some(99))));
     assert_eq!(host.delivered(), [(4, 10)]);
-    assert!(!flushes(&host), "nothing came");
+    assert!(!flushes(&host), "no records were fetched");
     assert_eq!(next_fetch(&mut host).3, KnownHighWatermark::At(10));
 }
 
@@ -126,9 +126,9 @@ fn batches_are_appended_up_to_the_first_of_a_later_epoch() {
 fn a_control_batch_that_contradicts_its_offsets_is_not_appended() {
     let mut host = Host::follower();
     let change = LeaderChange { leader_id: 2, voters: vec![1, 2, 3], granting_voters: vec![2] };
-    let mut wrong = control(10, 5, vec![ControlRecord::LeaderChange(change)]);
-    wrong.last_offset = 11;
-    host.fetch(2, records(vec![wrong], 10));
+    let mut invalid = control(10, 5, vec![ControlRecord::LeaderChange(change)]);
+    invalid.last_offset = 11;
+    host.fetch(2, records(vec![invalid], 10));
     assert_eq!(host.replica.log().end_offset(), 10);
     assert!(!host.effects.iter().any(|effect| matches!(effect, ReplicaEffect::Append(_))));
     assert_eq!(host.replica.fatal(), None);
@@ -137,23 +137,23 @@ fn a_control_batch_that_contradicts_its_offsets_is_not_appended() {
 /// testFollowerLogReconciliation: the follower's log diverges from the leader's in two epochs.
 #[test]
 fn a_diverged_log_is_reconciled_with_the_leaders() {
-    let own = [(2, 1), (5, 2), (8, 4), (9, 4)];
+    let local_batches = [(2, 1), (5, 2), (8, 4), (9, 4)];
     let mut leader = LogIndex::new();
     for (last_offset, epoch) in [(2, 1), (3, 2), (6, 3), (9, 5)] {
         leader.append(last_offset, epoch);
     }
     let election = led_by(2);
-    let mut host = Host::start(config(), storage(&[1, 2, 3], &own, election));
+    let mut host = Host::start(config(), storage(&[1, 2, 3], &local_batches, election));
     let mut requested = Vec::new();
     for _ in 0..4 {
         let (correlation, _, (offset, epoch), _) = next_fetch(&mut host);
         requested.push((offset, epoch));
         let LogPosition::Diverging(end) = leader.position(offset, epoch) else {
             let rest = [(4, 6, 3), (7, 9, 5)].map(|(base, last, epoch)| batch(base, last, epoch));
-            host.respond(correlation, fetched(2, 5, records(rest.to_vec(), 0)));
+            host.respond(correlation, fetch_response(2, 5, records(rest.to_vec(), 0)));
             break;
         };
-        host.respond(correlation, fetched(2, 5, diverging(end.offset, end.epoch)));
+        host.respond(correlation, fetch_response(2, 5, diverging(end.offset, end.epoch)));
         truncate(&mut host);
     }
     assert_eq!(requested, [(10, 4), (6, 2), (4, 2)]);
@@ -173,19 +173,19 @@ fn an_epoch_without_records_is_truncated_too() {
     let mut host = Host::start(config(), disk);
     let (correlation, _, log_end, _) = next_fetch(&mut host);
     assert_eq!(log_end, (10, 5));
-    host.respond(correlation, fetched(2, 5, diverging(12, 4)));
+    host.respond(correlation, fetch_response(2, 5, diverging(12, 4)));
     assert_eq!(truncate(&mut host), 10);
-    assert_eq!(next_fetch(&mut host).2, (10, 4), "it does not ask the same again");
+    assert_eq!(next_fetch(&mut host).2, (10, 4), "the empty epoch is gone");
 }
 
 /// After a truncation, Kafka does not read the control records at the truncated offsets until it
 /// restarts.
 #[test]
-fn voters_in_records_that_replace_truncated_ones_count() {
+fn a_voters_record_at_a_truncated_offset_is_applied() {
     let with_four = ControlRecord::Voters(VoterSet::new([1, 2, 3, 4].map(voter)));
-    let without_us = ControlRecord::Voters(VoterSet::new([2, 3].map(voter)));
+    let without_local = ControlRecord::Voters(VoterSet::new([2, 3].map(voter)));
     let mut disk = storage(&[1, 2, 3], &[(9, 4)], led_by(2));
-    disk.control.on_control_batch(10, &[with_four]).expect("it is the next one");
+    disk.control.on_control_batch(10, &[with_four]).expect("contiguous");
     disk.log.append(10, 4);
     let mut host = Host::start(config(), disk);
     let ids = |host: &Host| host.replica.latest_voters().voters.ids().collect::<Vec<_>>();
@@ -193,7 +193,7 @@ fn voters_in_records_that_replace_truncated_ones_count() {
     host.fetch(2, diverging(10, 4));
     truncate(&mut host);
     assert_eq!(ids(&host), [1, 2, 3]);
-    host.fetch(2, records(vec![control(10, 5, vec![without_us])], 0));
+    host.fetch(2, records(vec![control(10, 5, vec![without_local])], 0));
     assert_eq!(ids(&host), [2, 3]);
     assert!(host.replica.is_observer());
     assert_eq!(host.replica.control_log().next_offset(), 11);
@@ -203,19 +203,19 @@ fn voters_in_records_that_replace_truncated_ones_count() {
 /// testFetchResponseIgnoredAfterBecomingFollowerOfDifferentLeader.
 #[test]
 fn records_from_a_former_leader_are_ignored() {
-    let leave: [Transition; 3] = [
+    let transitions: [Transition; 3] = [
         |host| host.advance(2_000),
         |host| _ = host.begin_quorum_epoch(3, 6),
-        |host| assert!(host.grants(3, 6, (10, 4), false)),
+        |host| assert!(host.grants_vote(3, 6, (10, 4), false)),
     ];
-    for (leave, state) in leave.into_iter().zip([Prospective, Follower, Unattached]) {
+    for (transition, state) in transitions.into_iter().zip([Prospective, Follower, Unattached]) {
         let mut host = Host::follower();
         let (correlation, ..) = next_fetch(&mut host);
-        leave(&mut host);
+        transition(&mut host);
         let kind = host.role_and_epoch();
         assert_eq!(kind.0, state);
         host.effects.clear();
-        host.respond(correlation, fetched(2, 5, records(vec![batch(10, 12, 5)], 13)));
+        host.respond(correlation, fetch_response(2, 5, records(vec![batch(10, 12, 5)], 13)));
         assert_eq!((host.replica.log().end_offset(), host.role_and_epoch()), (10, kind));
         assert_eq!(host.effects, []);
     }
@@ -224,38 +224,38 @@ fn records_from_a_former_leader_are_ignored() {
 /// For each kind of response, checks the remaining fetch timeout and the next request.
 #[test]
 fn each_response_makes_progress_or_backs_off_the_connection() {
-    const LEFT: i64 = 1_000;
+    const REMAINING_MS: i64 = 1_000;
     let snapshot = |offset, epoch| FetchedRecords {
         snapshot: Some(OffsetAndEpoch::new(offset, epoch)),
         ..empty_fetch_response(None)
     };
-    let ok = |body| fetched(2, 5, body);
+    let ok = |body| fetch_response(2, 5, body);
     let failed = |error| fetch_failed(error, Some(2), 5);
     let leader = |offset| Some((2, offset));
     let bootstrap = Some((-2, 10));
-    for (case, response, left, next) in [
+    for (case, response, remaining_ms, next) in [
         ("records", ok(records(vec![batch(10, 12, 5)], 10)), 2_000, leader(13)),
         ("committed", ok(empty_fetch_response(Some(10))), 2_000, leader(10)),
-        ("cut", ok(diverging(7, 4)), 2_000, leader(7)),
-        ("snapshot that is there", ok(snapshot(0, 0)), 2_000, leader(10)),
-        ("snapshot without epoch", ok(snapshot(50, -1)), LEFT, bootstrap),
-        ("snapshot without offset", ok(snapshot(-1, 5)), LEFT, bootstrap),
-        ("unknown epoch", failed(ErrorCode::UnknownLeaderEpoch), LEFT, bootstrap),
-        ("not available", failed(ErrorCode::BrokerNotAvailable), LEFT, bootstrap),
-        ("invalid", failed(ErrorCode::InvalidRequest), LEFT, bootstrap),
-        ("server error", failed(ErrorCode::UnknownServerError), LEFT, bootstrap),
-        ("broken", Response::Failed(ErrorCode::BrokerNotAvailable), LEFT, bootstrap),
-        ("another", not_leader(Some(3), 6), 2_000, Some((3, 10))),
+        ("diverging", ok(diverging(7, 4)), 2_000, leader(7)),
+        ("existing snapshot", ok(snapshot(0, 0)), 2_000, leader(10)),
+        ("snapshot without epoch", ok(snapshot(50, -1)), REMAINING_MS, bootstrap),
+        ("snapshot without offset", ok(snapshot(-1, 5)), REMAINING_MS, bootstrap),
+        ("unknown epoch", failed(ErrorCode::UnknownLeaderEpoch), REMAINING_MS, bootstrap),
+        ("not available", failed(ErrorCode::BrokerNotAvailable), REMAINING_MS, bootstrap),
+        ("invalid", failed(ErrorCode::InvalidRequest), REMAINING_MS, bootstrap),
+        ("server error", failed(ErrorCode::UnknownServerError), REMAINING_MS, bootstrap),
+        ("disconnected", Response::Failed(ErrorCode::BrokerNotAvailable), REMAINING_MS, bootstrap),
+        ("new leader", not_leader(Some(3), 6), 2_000, Some((3, 10))),
         ("fenced", fetch_failed(ErrorCode::FencedLeaderEpoch, Some(3), 6), 2_000, Some((3, 10))),
     ] {
         let mut host = Host::follower();
         let (correlation, ..) = next_fetch(&mut host);
-        host.now = host.now.saturating_add(LEFT);
+        host.now = host.now.saturating_add(REMAINING_MS);
         host.respond(correlation, response);
         let state = host.replica.inspect().state();
         let EpochState::Follower(follower) = state else { panic!("{case}: {state:?}") };
-        assert_eq!(follower.remaining_fetch_ms(host.now), left, "{case}");
-        if case == "cut" {
+        assert_eq!(follower.remaining_fetch_ms(host.now), remaining_ms, "{case}");
+        if case == "diverging" {
             truncate(&mut host);
         }
         let (_, to, (offset, _), _) = next_fetch(&mut host);
@@ -291,16 +291,16 @@ fn responses_of_an_earlier_epoch_are_ignored() {
 
 /// Kafka handles an expired timeout before a queued response.
 #[test]
-fn a_response_that_is_handled_before_the_timeout_prevents_it() {
-    for answered in [true, false] {
+fn a_response_handled_before_handle_timeout_resets_an_expired_fetch_timeout() {
+    for has_response in [true, false] {
         let mut host = Host::follower();
         let (correlation, ..) = next_fetch(&mut host);
         host.now = host.now.saturating_add(2_000);
-        if answered {
-            host.respond(correlation, fetched(2, 5, empty_fetch_response(None)));
+        if has_response {
+            host.respond(correlation, fetch_response(2, 5, empty_fetch_response(None)));
         }
         host.tick();
-        assert_eq!(host.role_and_epoch(), (if answered { Follower } else { Prospective }, 5));
+        assert_eq!(host.role_and_epoch(), (if has_response { Follower } else { Prospective }, 5));
     }
 }
 
@@ -312,7 +312,7 @@ fn records_are_acknowledged_once_they_are_durable() {
     let (correlation, _, request) = host.only_sent();
     assert_eq!(fetch_offset(&request), 10);
 
-    let response = fetched(2, 5, records(vec![batch(10, 12, 5)], 10));
+    let response = fetch_response(2, 5, records(vec![batch(10, 12, 5)], 10));
     host.replica.handle_response(correlation, response, &mut ZeroRandom, host.now);
     let mut flush = None;
     while let Some(effect) = host.replica.poll_effect() {
@@ -332,7 +332,7 @@ fn records_are_acknowledged_once_they_are_durable() {
 
 #[test]
 fn batches_that_do_not_continue_the_log_are_not_appended() {
-    for wrong in [
+    for invalid in [
         batch(11, 12, 5),
         batch(9, 12, 5),
         batch(10, 9, 5),
@@ -344,7 +344,7 @@ fn batches_that_do_not_continue_the_log_are_not_appended() {
         host.effects.clear();
         host.tick();
         let (correlation, ..) = host.only_sent();
-        host.respond(correlation, fetched(2, 5, records(vec![wrong], 10)));
+        host.respond(correlation, fetch_response(2, 5, records(vec![invalid], 10)));
         assert_eq!(host.replica.log().end_offset(), 10);
         assert_eq!(host.replica.fatal(), None);
     }
@@ -356,7 +356,7 @@ fn a_diverging_log_is_truncated_before_the_next_fetch() {
     host.effects.clear();
     host.tick();
     let (correlation, ..) = host.only_sent();
-    host.respond(correlation, fetched(2, 5, diverging(7, 4)));
+    host.respond(correlation, fetch_response(2, 5, diverging(7, 4)));
     assert!(
         host.effects.contains(&ReplicaEffect::Truncate { end_offset: 7 }),
         "{:?}",
@@ -372,15 +372,15 @@ fn a_diverging_log_is_truncated_before_the_next_fetch() {
 }
 
 #[test]
-fn a_leader_that_would_truncate_committed_records_stops_the_replica() {
+fn a_divergence_below_the_high_watermark_is_fatal() {
     let mut host = Host::follower();
     host.effects.clear();
     host.tick();
     let (correlation, ..) = host.only_sent();
-    host.respond(correlation, fetched(2, 5, empty_fetch_response(Some(10))));
+    host.respond(correlation, fetch_response(2, 5, empty_fetch_response(Some(10))));
     host.tick();
     let (correlation, ..) = host.only_sent();
-    host.respond(correlation, fetched(2, 5, diverging(7, 4)));
+    host.respond(correlation, fetch_response(2, 5, diverging(7, 4)));
     let expected = Fatal::Diverged { offset: 7, high_watermark: 10 };
     assert_eq!(host.replica.fatal(), Some(&expected));
     // After the fatal error the replica emits no more effects.
@@ -392,12 +392,12 @@ fn a_leader_that_would_truncate_committed_records_stops_the_replica() {
 }
 
 #[test]
-fn a_high_watermark_below_0_is_none() {
+fn a_negative_high_watermark_is_unknown() {
     let mut host = Host::follower();
     host.effects.clear();
     host.tick();
     let (correlation, ..) = host.only_sent();
-    host.respond(correlation, fetched(2, 5, empty_fetch_response(Some(-1))));
+    host.respond(correlation, fetch_response(2, 5, empty_fetch_response(Some(-1))));
     assert_eq!(host.replica.inspect().state().high_watermark(), None);
     assert_eq!(host.effects, []);
 }
@@ -430,10 +430,10 @@ fn no_election_starts_during_a_truncation() {
 
 #[test]
 fn an_observer_that_is_a_voter_after_a_truncation_starts_an_election() {
-    let election = ElectionState::with_elected_leader(5, 2, None, []).expect("an id");
+    let election = ElectionState::with_elected_leader(5, 2, None, []).expect("valid id");
     let mut disk = storage(&[1, 2, 3], &[(9, 4)], election);
     let others = ControlRecord::Voters(VoterSet::new([2, 3].map(voter)));
-    disk.control.on_control_batch(10, &[others]).expect("it is the next one");
+    disk.control.on_control_batch(10, &[others]).expect("contiguous");
     disk.log.append(10, 4);
     let mut host = Host::start(config(), disk);
     assert!(host.replica.is_observer());
@@ -470,15 +470,15 @@ fn the_high_watermark_does_not_fall_with_a_new_leader() {
     // It leads, resigns, and follows another leader, which knows a lower high watermark.
     host.advance(2_000);
     host.tick();
-    let (correlation, ..) = host.sent().pop().expect("it asks for votes");
-    host.respond(correlation, voted(true, 5));
+    let (correlation, ..) = host.sent().pop().expect("a vote request is sent");
+    host.respond(correlation, vote_response(true, 5));
     host.effects.clear();
     host.tick();
-    let (correlation, ..) = host.sent().pop().expect("it asks for votes");
-    host.respond(correlation, voted(true, 6));
+    let (correlation, ..) = host.sent().pop().expect("a vote request is sent");
+    host.respond(correlation, vote_response(true, 6));
     assert_eq!(host.replica.role(), Leader);
     host.tick();
-    host.replica.resign(6, host.now).expect("it leads");
+    host.replica.resign(6, host.now).expect("is the leader");
     host.tick();
     assert_eq!(host.replica.role(), Resigned);
     host.begin_quorum_epoch(2, 7);

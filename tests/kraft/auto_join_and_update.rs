@@ -4,7 +4,7 @@
 use crate::host::{
     Host, config, empty_fetch_response, endpoints, key, static_storage, storage, voter,
 };
-use crate::peers::{fetched, led_by};
+use crate::peers::{fetch_response, led_by};
 use bytes::Bytes;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::ReplicaRole::Follower;
@@ -21,8 +21,8 @@ use kafka_coordination::kraft::{ElectionState, ReplicaConfig, Storage};
 /// Two fetch timeouts.
 pub(crate) const PERIOD_MS: i64 = 4_000;
 
-fn following(config: ReplicaConfig, mut storage: Storage) -> Host {
-    storage.election = Some(ElectionState::with_elected_leader(5, 2, None, []).expect("an id"));
+fn start_follower(config: ReplicaConfig, mut storage: Storage) -> Host {
+    storage.election = Some(ElectionState::with_elected_leader(5, 2, None, []).expect("valid id"));
     let mut host = Host::start(config, storage);
     host.effects.clear();
     host
@@ -41,13 +41,13 @@ pub(crate) fn requests_within(
         host.advance(STEP_MS);
         for _ in 0..2 {
             let (leader_id, epoch) =
-                (host.leader_id().expect("it is known"), host.role_and_epoch().1);
+                (host.leader_id().expect("has a leader"), host.role_and_epoch().1);
             for (correlation, to, request) in host.sent() {
                 assert_eq!(to.id, leader_id);
                 if matches!(request, Request::Fetch(_)) {
                     host.respond(
                         correlation,
-                        fetched(leader_id, epoch, empty_fetch_response(None)),
+                        fetch_response(leader_id, epoch, empty_fetch_response(None)),
                     );
                 } else {
                     requested.push((step * STEP_MS, request));
@@ -55,20 +55,20 @@ pub(crate) fn requests_within(
                 }
             }
             host.tick();
-            let due = host.replica.next_deadline().expect("a fetch is on its way");
-            assert!(due > host.now, "it does not spin");
+            let due = host.replica.next_deadline().expect("a fetch is in flight");
+            assert!(due > host.now, "the replica must not spin");
         }
     }
     requested
 }
 
-fn joining(voters: &[i32]) -> (ReplicaConfig, Storage) {
+fn auto_join_setup(voters: &[i32]) -> (ReplicaConfig, Storage) {
     let mut config = config();
     config.auto_join = true;
     (config, storage(voters, &[(9, 4)], ElectionState::with_unknown_leader(5, [])))
 }
 
-fn updated(error: ErrorCode, leader_id: i32, epoch: i32) -> Response {
+fn update_response(error: ErrorCode, leader_id: i32, epoch: i32) -> Response {
     let leader_endpoints = endpoints(leader_id);
     Response::UpdateVoter { error, leader_id: Some(leader_id), epoch, leader_endpoints }
 }
@@ -87,7 +87,7 @@ fn static_disk() -> Storage {
     static_storage(&[1, 2, 3], &[(9, 4)], led_by(2))
 }
 
-fn moved() -> ReplicaConfig {
+fn config_with_new_endpoint() -> ReplicaConfig {
     let mut config = config();
     let more = Endpoint::new("CONTROLLER_SSL", "h1", 9_001);
     config.quorum.local_endpoints = endpoints(1).iter().cloned().chain([more]).collect();
@@ -97,8 +97,8 @@ fn moved() -> ReplicaConfig {
 /// KIP-853, KIP-1186.
 #[test]
 fn auto_join_retries_add_voter_every_period() {
-    let (config, storage) = joining(&[2, 3]);
-    let mut host = following(config, storage);
+    let (config, storage) = auto_join_setup(&[2, 3]);
+    let mut host = start_follower(config, storage);
     let requested =
         requests_within(&mut host, 2 * PERIOD_MS, &Response::AddVoter(ErrorCode::RequestTimedOut));
     let keys: Vec<_> = requested
@@ -108,27 +108,27 @@ fn auto_join_retries_add_voter_every_period() {
             request => panic!("{request:?}"),
         })
         .collect();
-    let own = |at| (at, key(1), voter(1).endpoints);
-    assert_eq!(keys, [own(PERIOD_MS), own(2 * PERIOD_MS)]);
+    let expected = |at| (at, key(1), voter(1).endpoints);
+    assert_eq!(keys, [expected(PERIOD_MS), expected(2 * PERIOD_MS)]);
 }
 
 #[test]
 fn a_replica_that_may_not_join_only_fetches() {
     for (auto_join, can_become_voter) in [(false, true), (true, false)] {
-        let (mut config, storage) = joining(&[2, 3]);
+        let (mut config, storage) = auto_join_setup(&[2, 3]);
         config.auto_join = auto_join;
         config.can_become_voter = can_become_voter;
-        let mut host = following(config, storage);
+        let mut host = start_follower(config, storage);
         assert_eq!(
             requests_within(&mut host, 3 * PERIOD_MS, &Response::AddVoter(ErrorCode::None)),
             []
         );
     }
     // A voter has joined already.
-    let (config, storage) = joining(&[1, 2, 3]);
-    let mut host = following(config, storage);
+    let (config, storage) = auto_join_setup(&[1, 2, 3]);
+    let mut host = start_follower(config, storage);
     assert_eq!(requests_within(&mut host, 3 * PERIOD_MS, &Response::AddVoter(ErrorCode::None)), []);
-    assert!(host.replica.next_deadline().is_some_and(|due| due > host.now), "it does not spin");
+    assert!(host.replica.next_deadline().is_some_and(|due| due > host.now), "the replica must not spin");
 }
 
 #[test]
@@ -136,10 +136,10 @@ fn a_rejected_update_is_not_fatal() {
     let mut control = ControlLog::new(VoterSet::new([1, 2, 3].map(voter)));
     assert_eq!(control.next_read(None, 0, 0), NextRead::Nothing);
     let storage = Storage { election: None, log: LogIndex::new(), control };
-    let mut host = following(config(), storage);
+    let mut host = start_follower(config(), storage);
     // Kafka terminates on an invalid request.
     let requested =
-        requests_within(&mut host, PERIOD_MS, &updated(ErrorCode::InvalidRequest, 2, 5));
+        requests_within(&mut host, PERIOD_MS, &update_response(ErrorCode::InvalidRequest, 2, 5));
     assert_eq!(requested.len(), 1);
     assert_eq!(host.replica.fatal(), None);
 }
@@ -149,13 +149,13 @@ fn a_rejected_update_is_not_fatal() {
 #[test]
 fn a_controller_with_a_new_disk_replaces_its_old_voter_entry() {
     let old = ReplicaKey { directory_id: DirectoryId::from_u128(0xdead), ..key(1) };
-    let mut own = voter(1);
-    own.key = old;
+    let mut stale_entry = voter(1);
+    stale_entry.key = old;
     let mut control = ControlLog::new(VoterSet::empty());
-    let set = ControlRecord::Voters(VoterSet::new([own, voter(2), voter(3)]));
+    let set = ControlRecord::Voters(VoterSet::new([stale_entry, voter(2), voter(3)]));
     let level = ControlRecord::KRaftVersion(KRaftVersion::V1);
-    control.load_snapshot(0, [level, set]).expect("it is valid");
-    control.on_data(0, 9).expect("it is the next one");
+    control.load_snapshot(0, [level, set]).expect("valid snapshot");
+    control.on_data(0, 9).expect("contiguous");
     let mut config = config();
     config.auto_join = true;
     let mut host = start(config, Storage { control, ..disk(&[]) });
@@ -171,14 +171,14 @@ fn a_controller_with_a_new_disk_replaces_its_old_voter_entry() {
         BatchContent::Encoded { bytes: Bytes::from_static(b"batch"), control: Some(vec![rest]) };
     let records = vec![LogBatch { base_offset: 10, last_offset: 10, epoch: 5, content }];
     let body = FetchedRecords { records, ..empty_fetch_response(Some(11)) };
-    host.respond(correlation, fetched(2, 5, body));
+    host.respond(correlation, fetch_response(2, 5, body));
     let added = Response::AddVoter(ErrorCode::None);
     let requested = requests_within(&mut host, 2 * PERIOD_MS, &added);
     let [(first, Request::AddVoter(add)), (second, Request::AddVoter(_))] = &requested[..] else {
         panic!("{requested:?}")
     };
     assert_eq!((add.voter, &add.endpoints), (key(1), &endpoints(1)));
-    assert_eq!(second - first, PERIOD_MS, "as long as it is no voter");
+    assert_eq!(second - first, PERIOD_MS, "retried until the replica is a voter");
     assert!(*first <= PERIOD_MS);
 }
 
@@ -197,28 +197,28 @@ fn a_static_quorum_is_not_auto_joined() {
 #[test]
 fn a_voter_whose_entry_is_current_sends_no_update() {
     let mut host = start(config(), disk(&[1, 2, 3]));
-    let response = updated(ErrorCode::None, 2, 5);
+    let response = update_response(ErrorCode::None, 2, 5);
     assert_eq!(requests_within(&mut host, 3 * PERIOD_MS, &response), []);
 }
 
 /// testFollowerSendsUpdateVoterWhenDifferent.
 #[test]
 fn an_update_waits_for_the_in_flight_fetch_and_resets_the_fetch_timeout() {
-    let mut config = moved();
+    let mut config = config_with_new_endpoint();
     config.request_timeout_ms = 10_000;
     let mut host = start(config.clone(), disk(&[1, 2, 3]));
     for ms in [1_500, 1_500] {
         host.tick();
         let (fetch, ..) = host.only_sent();
         host.advance(ms);
-        host.respond(fetch, fetched(2, 5, empty_fetch_response(None)));
+        host.respond(fetch, fetch_response(2, 5, empty_fetch_response(None)));
     }
     host.tick();
     let (fetch, ..) = host.only_sent();
     host.advance(1_000);
     host.advance(200);
-    assert_eq!(host.sent(), [], "the period is over, and a fetch is on its way");
-    host.respond(fetch, fetched(2, 5, empty_fetch_response(None)));
+    assert_eq!(host.sent(), [], "the update is due, but a fetch is in flight");
+    host.respond(fetch, fetch_response(2, 5, empty_fetch_response(None)));
     host.tick();
     let (update, to, request) = host.only_sent();
     let Request::UpdateVoter(requested) = request else { panic!("{request:?}") };
@@ -226,7 +226,7 @@ fn an_update_waits_for_the_in_flight_fetch_and_resets_the_fetch_timeout() {
     assert_eq!(requested.endpoints, config.quorum.local_endpoints);
     host.advance(700);
     assert_eq!(host.sent(), []);
-    host.respond(update, updated(ErrorCode::None, 2, 5));
+    host.respond(update, update_response(ErrorCode::None, 2, 5));
     let EpochState::Follower(follower) = host.replica.inspect().state() else { panic!() };
     assert_eq!(follower.remaining_fetch_ms(host.now), 2_000);
     host.tick();
@@ -238,11 +238,11 @@ fn an_update_waits_for_the_in_flight_fetch_and_resets_the_fetch_timeout() {
 fn a_static_voter_sends_its_update_to_each_leader_once() {
     for error in [ErrorCode::None, ErrorCode::UnsupportedVersion] {
         let mut host = start(config(), static_disk());
-        let requested = requests_within(&mut host, 3 * PERIOD_MS, &updated(error, 2, 5));
+        let requested = requests_within(&mut host, 3 * PERIOD_MS, &update_response(error, 2, 5));
         assert!(matches!(requested[..], [(PERIOD_MS, Request::UpdateVoter(_))]), "{requested:?}");
         host.begin_quorum_epoch(3, 6);
         host.effects.clear();
-        let requested = requests_within(&mut host, 3 * PERIOD_MS, &updated(error, 3, 6));
+        let requested = requests_within(&mut host, 3 * PERIOD_MS, &update_response(error, 3, 6));
         assert!(matches!(requested[..], [(PERIOD_MS, Request::UpdateVoter(_))]), "{requested:?}");
     }
 }
@@ -250,9 +250,9 @@ fn a_static_voter_sends_its_update_to_each_leader_once() {
 /// testUpdateVoterResponseCausesEpochChange.
 #[test]
 fn a_voter_follows_the_new_leader_in_an_update_response() {
-    let mut host = start(moved(), disk(&[1, 2, 3]));
+    let mut host = start(config_with_new_endpoint(), disk(&[1, 2, 3]));
     let requested =
-        requests_within(&mut host, PERIOD_MS, &updated(ErrorCode::NotLeaderOrFollower, 3, 6));
+        requests_within(&mut host, PERIOD_MS, &update_response(ErrorCode::NotLeaderOrFollower, 3, 6));
     assert!(matches!(requested[..], [(PERIOD_MS, Request::UpdateVoter(_))]), "{requested:?}");
     assert_eq!((host.role_and_epoch(), host.leader_id()), ((Follower, 6), Some(3)));
     host.tick();
@@ -262,9 +262,9 @@ fn a_voter_follows_the_new_leader_in_an_update_response() {
 
 /// Whether an update is needed is checked once per period.
 #[test]
-fn a_change_after_the_period_is_sent_after_the_next() {
+fn an_outdated_voter_entry_is_updated_at_the_end_of_the_next_period() {
     let mut host = start(config(), disk(&[1, 2, 3]));
-    let response = updated(ErrorCode::None, 2, 5);
+    let response = update_response(ErrorCode::None, 2, 5);
     assert_eq!(requests_within(&mut host, PERIOD_MS, &response), []);
     let mut moved = voter(1);
     moved.endpoints = endpoints(9);
@@ -273,7 +273,7 @@ fn a_change_after_the_period_is_sent_after_the_next() {
         BatchContent::Encoded { bytes: Bytes::from_static(b"batch"), control: Some(vec![voters]) };
     let records = vec![LogBatch { base_offset: 10, last_offset: 10, epoch: 5, content }];
     let (fetch, ..) = host.only_sent();
-    host.respond(fetch, fetched(2, 5, FetchedRecords { records, ..empty_fetch_response(None) }));
+    host.respond(fetch, fetch_response(2, 5, FetchedRecords { records, ..empty_fetch_response(None) }));
     let requested = requests_within(&mut host, PERIOD_MS, &response);
     assert!(matches!(requested[..], [(PERIOD_MS, Request::UpdateVoter(_))]), "{requested:?}");
 }
@@ -281,7 +281,7 @@ fn a_change_after_the_period_is_sent_after_the_next() {
 /// After success, `REQUEST_TIMED_OUT` or `DUPLICATE_VOTER`, the period restarts with the response.
 /// After other errors, it counts from the request.
 #[test]
-fn a_replica_waits_for_the_result_of_its_request_to_join() {
+fn the_add_voter_retry_delay_depends_on_the_error_code() {
     for (error, wait_ms) in [
         (ErrorCode::None, 4_000),
         (ErrorCode::RequestTimedOut, 4_000),
@@ -297,7 +297,7 @@ fn a_replica_waits_for_the_result_of_its_request_to_join() {
         assert_eq!(requests_within(&mut host, PERIOD_MS - 500, &response), []);
         let (fetch, ..) = host.only_sent();
         host.now = host.now.saturating_add(500);
-        host.respond(fetch, fetched(2, 5, empty_fetch_response(None)));
+        host.respond(fetch, fetch_response(2, 5, empty_fetch_response(None)));
         host.tick();
         let (join, _, request) = host.only_sent();
         assert!(matches!(request, Request::AddVoter(_)), "{request:?}");

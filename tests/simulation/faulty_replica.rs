@@ -13,8 +13,8 @@ use kafka_coordination::kraft::voters::{VoterNode, VoterSet};
 use kafka_coordination::kraft::{Correlation, ReplicaEffect, ReplicaRole};
 
 /// Rewrites a request so that a correct replica handles it as a faulty one would.
-pub(crate) fn request(fault: Fault, node: &Node, request: &mut Request) {
-    let replica = node.replica.as_ref().expect("it is up");
+pub(crate) fn rewrite_request(fault: Fault, node: &Node, request: &mut Request) {
+    let replica = node.replica.as_ref().expect("node is up");
     let log_end = replica.log().end();
     match request {
         Request::Vote(vote) if fault == Fault::GrantsToShorterLogs => {
@@ -28,7 +28,7 @@ pub(crate) fn request(fault: Fault, node: &Node, request: &mut Request) {
             let EpochState::Leader(leader) = replica.inspect().state() else { return };
             let voters = leader.voters();
             match fault {
-                Fault::FetchCountsForMore => fetch.log_end = log_end,
+                Fault::InflatesFetchOffset => fetch.log_end = log_end,
                 Fault::ObserversCount if !voters.is_voter(&fetch.replica) => {
                     let other = voters.keys().find(|voter| *voter != node.key());
                     fetch.replica = other.unwrap_or(fetch.replica);
@@ -57,7 +57,7 @@ pub(crate) fn high_watermark_by_count(node: &Node) -> Option<i64> {
 }
 
 /// Rewrites a stale response so that a faulty replica accepts it for its current request.
-pub(crate) fn late(
+pub(crate) fn stale_response(
     fault: Fault,
     node: &Node,
     from: usize,
@@ -70,21 +70,21 @@ pub(crate) fn late(
             if fault == Fault::CountsOldVotes && state.kind() == ReplicaRole::Candidate =>
         {
             let vote = result.partition.as_mut().filter(|vote| vote.body)?;
-            let out = vote_to(&node.in_flight, Some(from))?;
+            let correlation = vote_to(&node.in_flight, Some(from))?;
             (vote.epoch, vote.leader_id) = (state.epoch(), None);
-            Some((out, response))
+            Some((correlation, response))
         }
         Response::Fetch(result)
-            if fault == Fault::TakesLateRecords && state.kind() == ReplicaRole::Follower =>
+            if fault == Fault::AcceptsStaleRecords && state.kind() == ReplicaRole::Follower =>
         {
             let PartitionAnswer { leader_id, epoch, body, .. } = result.partition.as_mut()?;
             (*epoch, *leader_id) = (state.epoch(), state.leader_id());
             // The replica itself rejects batches that do not continue its log.
             let end = node.disk.end_offset();
             body.records.retain(|batch| batch.base_offset >= end);
-            let mut out = node.in_flight.iter();
-            let (out, _) = out.find(|(_, request)| matches!(request, Request::Fetch(_)))?;
-            Some((out, response))
+            let mut in_flight = node.in_flight.iter();
+            let (correlation, _) = in_flight.find(|(_, request)| matches!(request, Request::Fetch(_)))?;
+            Some((correlation, response))
         }
         _ => None,
     }
@@ -92,14 +92,14 @@ pub(crate) fn late(
 
 /// The correlation id of an in-flight vote request to `node`, or to any node if it is `None`.
 fn vote_to(in_flight: &InFlightRequests, node: Option<usize>) -> Option<Correlation> {
-    let asks = |request: &Request| match request {
+    let is_vote_to_node = |request: &Request| match request {
         Request::Vote(vote) => {
             let voter = vote.voter.map(|voter| voter.id);
             !vote.is_pre_vote && node.is_none_or(|node| voter == Some(id(node)))
         }
         _ => false,
     };
-    in_flight.iter().find(|(_, request)| asks(request)).map(|(correlation, _)| correlation)
+    in_flight.iter().find(|(_, request)| is_vote_to_node(request)).map(|(correlation, _)| correlation)
 }
 
 /// If `response` grants a vote, returns another in-flight vote request for which to count it too.
@@ -118,26 +118,26 @@ pub(crate) fn hide_records(node: &mut Node, response: &mut Response) {
     let Response::Fetch(result) = response else { return };
     let Some(partition) = &mut result.partition else { return };
     for batch in &mut partition.body.records {
-        if batch.base_offset >= node.unread_below {
+        if batch.base_offset >= node.hidden_below {
             continue;
         }
         if let BatchContent::Encoded { bytes, control: Some(_) } = &batch.content {
             let bytes = bytes.clone();
-            let unread = BatchContent::Encoded { bytes, control: None };
-            let read = LogBatch { content: unread, ..batch.clone() };
-            node.unread.insert(batch.base_offset, std::mem::replace(batch, read));
+            let content = BatchContent::Encoded { bytes, control: None };
+            let read = LogBatch { content, ..batch.clone() };
+            node.hidden_batches.insert(batch.base_offset, std::mem::replace(batch, read));
         }
     }
 }
 
 /// Rewrites an effect to the effect that a faulty replica would emit.
-pub(crate) fn effect(
+pub(crate) fn rewrite_effect(
     fault: Fault,
     node: &mut Node,
     others: &[VoterNode],
     effect: ReplicaEffect,
 ) -> ReplicaEffect {
-    let replica = node.replica.as_ref().expect("it is up");
+    let replica = node.replica.as_ref().expect("node is up");
     let (start, high_watermark, end) = {
         let log = replica.log();
         (log.start_offset(), log.high_watermark(), log.end_offset())
@@ -146,11 +146,11 @@ pub(crate) fn effect(
         (Fault::TwoVotersAtOnce, ReplicaEffect::Append(batch)) => {
             ReplicaEffect::Append(with_two_voters(batch, others))
         }
-        (Fault::OverlooksVoters, ReplicaEffect::Append(batch)) => {
-            ReplicaEffect::Append(node.unread.remove(&batch.base_offset).unwrap_or(batch))
+        (Fault::SkipsReplacedControlRecords, ReplicaEffect::Append(batch)) => {
+            ReplicaEffect::Append(node.hidden_batches.remove(&batch.base_offset).unwrap_or(batch))
         }
-        (Fault::OverlooksVoters, ReplicaEffect::Truncate { end_offset }) => {
-            node.unread_below = end;
+        (Fault::SkipsReplacedControlRecords, ReplicaEffect::Truncate { end_offset }) => {
+            node.hidden_below = end;
             ReplicaEffect::Truncate { end_offset }
         }
         (Fault::TruncatesCommitted, ReplicaEffect::Truncate { .. }) if high_watermark > start => {
@@ -182,7 +182,7 @@ fn with_two_voters(batch: LogBatch, others: &[VoterNode]) -> LogBatch {
 /// Whether a leader that has removed itself keeps leading.
 pub(crate) fn keeps_leading(node: &Node) -> bool {
     let state = node.replica.as_ref().map(|replica| replica.inspect().state());
-    let is_to_resign =
+    let must_resign =
         matches!(state, Some(EpochState::Leader(leader)) if leader.is_resignation_requested());
-    is_to_resign && !node.is_voter()
+    must_resign && !node.is_voter()
 }

@@ -2,7 +2,7 @@
 //! on some of them.
 
 use crate::host::{Host, config, empty_fetch_response, endpoints, header, key, node, storage};
-use crate::peers::{fetch_request, voted};
+use crate::peers::{fetch_request, vote_response};
 use crate::random::ZeroRandom;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::ReplicaRole::{Candidate, Follower, Prospective, Unattached};
@@ -90,9 +90,9 @@ fn the_cluster_id_of_a_request_must_match_or_be_null() {
 }
 
 #[test]
-fn a_request_is_about_the_metadata_partition() {
-    let elsewhere = RequestHeader { is_metadata_partition: false, ..header() };
-    assert_eq!(errors(&elsewhere), [ErrorCode::InvalidRequest; 6]);
+fn a_request_for_another_partition_is_rejected() {
+    let other_partition = RequestHeader { is_metadata_partition: false, ..header() };
+    assert_eq!(errors(&other_partition), [ErrorCode::InvalidRequest; 6]);
 }
 
 /// A leader that sends `BeginQuorumEpoch` and does not serve fetches times out.
@@ -111,12 +111,12 @@ fn begin_quorum_epoch_does_not_reset_the_fetch_timeout() {
 fn the_preferred_successor_gets_the_pre_votes_of_the_others() {
     let disk = || {
         let election = ElectionState::with_elected_leader(5, 2, None, []);
-        storage(&[1, 2, 3, 4, 5], &[(9, 4)], election.expect("an id"))
+        storage(&[1, 2, 3, 4, 5], &[(9, 4)], election.expect("valid id"))
     };
     let followers = [1, 3].map(|id| {
         let mut config = config();
         config.quorum.local_id = Some(id);
-        config.quorum.local_directory_id = key(id).directory_id.expect("it has one");
+        config.quorum.local_directory_id = key(id).directory_id.expect("has a directory id");
         let mut host = Host::start(config, disk());
         host.fetch(2, empty_fetch_response(None));
         host
@@ -132,7 +132,7 @@ fn the_preferred_successor_gets_the_pre_votes_of_the_others() {
         let vote = VoteRequest { voter: Some(key(3)), ..vote };
         let granted = other.vote(&vote).body;
         assert!(granted, "by {}", to.id);
-        first.respond(correlation, voted(granted, 5));
+        first.respond(correlation, vote_response(granted, 5));
     }
     assert_eq!(first.role_and_epoch(), (Candidate, 6));
 }
@@ -264,7 +264,7 @@ fn a_replica_that_is_wrongly_named_as_leader_knows_no_leader() {
 }
 
 #[test]
-fn a_snapshot_requested_by_the_leader_itself_or_beyond_its_end_is_refused() {
+fn fetch_snapshot_from_the_leader_itself_or_out_of_range_is_rejected() {
     let mut host = Host::single_voter_leader();
     let end = host.replica.log().high_watermark();
     let snapshot = OffsetAndEpoch::new(end, 6);

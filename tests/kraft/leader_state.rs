@@ -1,6 +1,6 @@
 //! The leader's replica states: check quorum, the high watermark and `DescribeQuorum`.
 
-use crate::quorum::{LEADER, Quorum, key, on_disk, voters};
+use crate::quorum::{LEADER, Quorum, key, key_on_disk, voters};
 use kafka_coordination::kraft::DescribeVersion;
 use kafka_coordination::kraft::voter_changes::{Election, Leader, LeaderError};
 use kafka_coordination::kraft::voters::{KRaftVersion, ReplicaKey};
@@ -14,7 +14,7 @@ fn check_quorum_is_skipped_only_if_the_leader_is_the_only_voter() {
 
     let mut quorum = Quorum::caught_up([1, 2]);
     quorum.advance(1_000);
-    quorum.remove_key(key(1));
+    quorum.remove_replica(key(1));
     assert_eq!(quorum.voter_ids(), [2]);
     // Kafka checks only the voter count, so its leader would keep leading without any fetch.
     assert_eq!(quorum.leader.check_quorum_remaining_ms(quorum.now), 2_000);
@@ -31,7 +31,7 @@ fn the_fetch_of_a_voter_that_is_removed_does_not_count_later() {
     quorum.advance(200);
     quorum.fetch(key(2), 3);
     quorum.advance(100);
-    quorum.remove_key(key(2));
+    quorum.remove_replica(key(2));
     quorum.advance(100);
     quorum.fetch(key(3), 3);
     assert_eq!(quorum.leader.check_quorum_remaining_ms(quorum.now), 2_600);
@@ -62,13 +62,13 @@ fn unflushed_records_of_the_leader_do_not_count_for_the_high_watermark() {
 }
 
 #[test]
-fn a_refused_call_changes_nothing() {
+fn a_rejected_call_changes_nothing() {
     let mut quorum = Quorum::caught_up([1, 2, 3]);
     let before = quorum.leader.clone();
     let (leader, now) = (&mut quorum.leader, quorum.now);
     let itself = leader.fetched(key(LEADER), 3, now).unwrap_err();
     assert_eq!(itself.code(), ErrorCode::UnknownServerError);
-    assert!(leader.heard_from(on_disk(LEADER, 4), now).is_err());
+    assert!(leader.heard_from(key_on_disk(LEADER, 4), now).is_err());
     let negative = leader.fetched(key(2), -1, now).unwrap_err();
     assert_eq!(negative.code(), ErrorCode::InvalidRequest);
     assert!(leader.appended(1, &voters([1])).is_err());
@@ -99,9 +99,9 @@ fn describe_quorum_has_the_fields_of_its_version() {
     assert_eq!((v1.voters[1].directory_id, v1.voters[1].last_fetch_timestamp), (None, fetched));
     assert_eq!(v1.voters[0].last_caught_up_timestamp, timestamp.as_millis());
 
-    let request = quorum.add_key(key(3));
-    let _ = quorum.probed(crate::quorum::SUPPORTED);
-    assert_eq!(quorum.code(request), None);
+    let request = quorum.add_replica(key(3));
+    let _ = quorum.complete_probe(crate::quorum::SUPPORTED);
+    assert_eq!(quorum.error_code(request), None);
     let v2 = quorum.leader.describe_quorum(DescribeVersion::V2, now, timestamp);
     assert_eq!(v2.voters[2].directory_id, key(3).directory_id);
     assert_eq!(v2.voters[2].last_caught_up_timestamp, fetched);
@@ -111,7 +111,7 @@ fn describe_quorum_has_the_fields_of_its_version() {
 
     // A voter that is removed has no endpoints any more, and is an observer.
     quorum.catch_up_all();
-    quorum.remove_key(key(2));
+    quorum.remove_replica(key(2));
     let v2 = quorum.leader.describe_quorum(DescribeVersion::V2, now, timestamp);
     assert_eq!(v2.nodes.iter().map(|node| node.node_id).collect::<Vec<_>>(), [1, 3]);
     assert_eq!(v2.observers[0].replica_id, 2);
@@ -144,12 +144,12 @@ fn a_fetch_at_time_0_counts_as_a_fetch() {
     };
     quorum.leader = Leader::new(election, now).unwrap();
     let leader = &mut quorum.leader;
-    let silent: Vec<_> = leader.begin_quorum_targets(now).map(|it| it.key().id).collect();
-    assert_eq!(silent, [2, 3], "they have never fetched");
+    let targets: Vec<_> = leader.begin_quorum_targets(now).map(|it| it.key().id).collect();
+    assert_eq!(targets, [2, 3], "they have never fetched");
     leader.appended(4, &voters([1, 2, 3])).unwrap();
     leader.fetched(key(9), 4, now).unwrap();
     assert!(leader.is_caught_up(&key(9), now));
     leader.fetched(key(2), 4, now).unwrap();
-    let silent: Vec<_> = leader.begin_quorum_targets(now).map(|it| it.key().id).collect();
-    assert_eq!(silent, [3]);
+    let targets: Vec<_> = leader.begin_quorum_targets(now).map(|it| it.key().id).collect();
+    assert_eq!(targets, [3]);
 }
