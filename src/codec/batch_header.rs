@@ -37,13 +37,13 @@ const CONTROL_MASK: i16 = 1 << 5;
 pub enum Compression {
     /// No compression.
     None,
-    /// With gzip.
+    /// gzip.
     Gzip,
-    /// With snappy.
+    /// Snappy.
     Snappy,
-    /// With LZ4.
+    /// LZ4.
     Lz4,
-    /// With Zstandard (KIP-110).
+    /// Zstandard (KIP-110).
     Zstd,
 }
 
@@ -171,7 +171,8 @@ impl BatchHeader {
         Ok(())
     }
 
-    /// Checks the record count against the offset range and the size of the records, `bytes`.
+    /// Checks the record count against the offset range and against `bytes`, the size of the
+    /// records.
     fn check_count(&self, bytes: usize) -> Result<(), RecordBatchError> {
         let &Self { count, last_offset_delta, .. } = self;
         let possible = match (self.compression, bytes) {

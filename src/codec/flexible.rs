@@ -12,7 +12,8 @@ use super::writer::{put_compact_count, put_compact_string, put_uvarint};
 pub(crate) trait Flexible: Sized {
     fn put(&self, out: &mut Vec<u8>);
 
-    /// Allocates in proportion to the bytes read, never to an untrusted element count.
+    /// Reads a value. Allocates in proportion to the bytes read, never to an untrusted element
+    /// count.
     fn read(reader: &mut Reader<'_>) -> Result<Self, Malformed>;
 }
 

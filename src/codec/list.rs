@@ -1,4 +1,4 @@
-//! Arrays that are read in place.
+//! Arrays that are decoded lazily from borrowed bytes.
 
 use core::fmt;
 
@@ -99,7 +99,7 @@ impl<T> List<'_, T> {
         }
     }
 
-    /// Whether there is no element.
+    /// Whether the list is empty.
     pub const fn is_empty(&self) -> bool {
         self.len() == 0
     }

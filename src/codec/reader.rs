@@ -32,7 +32,7 @@ impl<'a> Reader<'a> {
         self.0
     }
 
-    /// How many bytes are left.
+    /// The number of bytes remaining.
     pub(crate) const fn len(&self) -> usize {
         self.0.len()
     }

@@ -31,7 +31,7 @@ pub enum RecordBatchError {
     /// The batch length is too small for a header.
     #[error("a batch of length {length}")]
     BatchLength { length: i32 },
-    /// A field of a record, or the length that it declares, extends past the end.
+    /// A field of a record, or its declared length, extends past the end of the record or batch.
     #[error("{field} needs {needed} bytes, {remaining} are left")]
     Truncated { field: &'static str, needed: usize, remaining: usize },
     /// Bytes follow the end of the batch, of its last record, or of a record's fields.
@@ -280,8 +280,8 @@ pub struct Record<'a> {
     pub value: Option<&'a [u8]>,
     /// The number of headers.
     pub header_count: i32,
-    /// The encoded record without its length prefix, for a host that copies records, as compaction
-    /// does.
+    /// The encoded record without its length prefix, for a broker that copies records, as in log
+    /// compaction.
     pub bytes: &'a [u8],
 }
 

@@ -62,7 +62,8 @@ impl<'a> Text<'a> {
         }
     }
 
-    /// The string as clients see it. Allocates only if it is not UTF-8. O(length).
+    /// The string, with invalid UTF-8 replaced with `U+FFFD`. Allocates only if it is not UTF-8.
+    /// O(length).
     pub fn to_str_lossy(self) -> Cow<'a, str> {
         String::from_utf8_lossy(self.0)
     }

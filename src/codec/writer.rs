@@ -1,8 +1,8 @@
 //! Writing integers, strings and arrays.
 //!
-//! Strings and bytes are truncated to the maximum length that their prefix can encode. Values from
-//! requests never exceed that length. Oversized values from other sources are rejected with
-//! [`TextTooLong`] before they are written.
+//! Strings and bytes are truncated to the maximum length that their prefix can encode. To avoid
+//! that, callers check the length first: an oversized string is rejected with [`TextTooLong`]
+//! before it is written.
 
 use alloc::vec::Vec;
 use thiserror::Error;
@@ -75,7 +75,7 @@ pub struct TextTooLong {
     pub bytes: usize,
 }
 
-/// `NULLABLE_STRING`, with a check of its length.
+/// Writes a `NULLABLE_STRING`. Fails, instead of truncating, if the string is too long.
 #[inline]
 pub(crate) fn put_short_string(
     string: Option<&[u8]>,
@@ -150,7 +150,8 @@ pub(crate) fn put_tagged_field(tag: u32, field: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(field);
 }
 
-/// A tagged field whose size is known only after it is written.
+/// Writes a tagged field whose size is not known in advance. `field` appends the value, and the
+/// size is then inserted before the value.
 pub(crate) fn put_tagged_field_with(tag: u32, out: &mut Vec<u8>, field: impl FnOnce(&mut Vec<u8>)) {
     put_uvarint(tag, out);
     let start = out.len();

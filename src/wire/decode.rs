@@ -135,8 +135,8 @@ fn has_unknown_element(filter: &DescribeAclsRequest) -> bool {
 }
 
 /// Counts the elements of all arrays of a request, and its unknown tagged fields, without decoding
-/// it. The decoded request and most responses grow with this count, so a host can use it to budget
-/// memory. It also accepts the requests of [streams groups](super::streams).
+/// the request. The decoded request and most responses grow with this count, so a host can use the
+/// count to budget memory. Also accepts the requests of [streams groups](super::streams).
 ///
 /// O(fields and elements of the request). Allocates nothing.
 ///
@@ -198,8 +198,9 @@ pub(super) fn decode_response_as<R: Decodable>(
     decode_checked(response, key, version, |body, version| R::decode(body, version))
 }
 
-/// A peer that does not know the version of an `ApiVersions` request responds at version 0
-/// (KIP-511). So an `ApiVersions` response that fails to decode is decoded again as version 0.
+/// Validates and decodes a response. A peer that does not support the version of an `ApiVersions`
+/// request responds at version 0 (KIP-511), so an `ApiVersions` response that fails to decode is
+/// retried as version 0.
 #[allow(clippy::needless_pass_by_value, reason = "what is decoded shares its bytes")]
 fn decode_checked<T, E: Display>(
     response: Bytes,

@@ -9,7 +9,7 @@
 //! `kafka-protocol` lack.
 //!
 //! [`dispatch`] serves all APIs of groups and transactions on the [`broker`](crate::broker) layer.
-//! The crates [`kafka_protocol`] and [`bytes`] are re-exported, in the versions that `wire` uses.
+//! The crates [`kafka_protocol`] and [`bytes`] are re-exported, at the versions that `wire` uses.
 //!
 //! [`fetch`], [`group`], [`kraft`] and [`transaction`] convert between messages and the inputs and
 //! outputs of [`crate::fetch`], [`crate::group`], [`crate::kraft`] and [`crate::transaction`]. With

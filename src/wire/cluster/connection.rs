@@ -45,7 +45,8 @@ impl<T> Call<T> {
     /// [`decode_response`](crate::wire::decode_response).
     ///
     /// # Errors
-    /// The response is malformed, or belongs to another request. Close the connection then.
+    /// The response is malformed, or belongs to another request. In that case, close the
+    /// connection.
     pub fn decode(&self, response: &Bytes) -> Result<T, WireError> {
         (self.decode)(self.preamble, response)
     }
@@ -164,8 +165,8 @@ impl ControllerConnection {
         header
             .encode(&mut bytes, R::header_version(version))
             .map_err(malformed(R::KEY, version))?;
-        // The versions that `kafka-protocol` lacks add only tagged fields. The caller sets those
-        // fields.
+        // The versions that `kafka-protocol` lacks add only tagged fields, which the caller has put
+        // into `unknown_tagged_fields`.
         body.encode(&mut bytes, version.min(R::VERSIONS.max))
             .map_err(malformed(R::KEY, version))?;
         Ok(Call { preamble: Preamble::read(&bytes)?, bytes: bytes.freeze(), decode })

@@ -8,10 +8,10 @@
 //! | `Envelope` 0, for the APIs of [`forwarded_versions`] | [`forward`](ControllerConnection::forward) |
 //! | `CreateTopics` 2–7, `AllocateProducerIds` 0 | [`create_topics`](ControllerConnection::create_topics), [`allocate_producer_ids`](ControllerConnection::allocate_producer_ids) |
 //!
-//! The host owns the socket. After a disconnect or `NOT_CONTROLLER` it looks up
-//! [`Replica::leader_node`](crate::kraft::Replica::leader_node), connects, and retries the request.
-//! Registration and heartbeats need a separate connection, since a forwarded request can take
-//! seconds.
+//! The host (the broker that embeds this crate) owns the socket. After a disconnect or
+//! `NOT_CONTROLLER` it looks up [`Replica::leader_node`](crate::kraft::Replica::leader_node),
+//! connects, and retries the request. Registration and heartbeats need a separate connection, since
+//! a forwarded request can take seconds.
 //!
 //! [`ClusterView`] builds the responses to `Metadata`, `DescribeCluster`, `DescribeTopicPartitions`
 //! and `FindCoordinator` from a metadata image.

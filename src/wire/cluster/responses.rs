@@ -37,7 +37,7 @@ const CLUSTER_OPERATIONS: i32 = 8096;
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct ClusterView<'a> {
-    /// The image and the listener.
+    /// The metadata image, with the endpoints of the listener.
     pub view: ListenerView<'a>,
     /// The cluster id.
     pub cluster_id: &'a str,
@@ -66,7 +66,7 @@ impl<'a> ClusterView<'a> {
     }
 
     /// The response to `Metadata`, and the topics that the broker should ask the controller to
-    /// create. The response does not wait for their creation.
+    /// auto-create. Send the response without waiting for the topics to be created.
     pub fn metadata(
         &self,
         request: &MetadataRequest,

@@ -58,7 +58,7 @@ impl IdsByPartition {
         })
     }
 
-    /// Returns one call per partition, which reads a `T` for each id of that partition.
+    /// Returns one call per partition. Each call applies `read` to every id of its partition.
     pub(super) fn queries<S: Shard, T: Any + Send + Sync>(
         &self,
         read: impl Fn(&mut S, &str, &S::Env<'_>) -> T + Copy + Send + Sync + 'static,

@@ -1,4 +1,5 @@
-//! The parts of a request that the host runs, and their results.
+//! The steps of a request that the host (the broker that embeds this crate) runs, and their
+//! results.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -26,7 +27,7 @@ pub enum Call {
     /// [Start](ShardCall::start) the call on the shard of a partition of `__transaction_state`.
     Transaction(TransactionCall),
     /// Send `AddPartitionsToTxn` to the transaction coordinator, which may be on another broker, to
-    /// verify or add the partition (KIP-890), as for a produced batch.
+    /// verify or add the partition (KIP-890), as is done before a transactional `Produce`.
     Admission(AdmissionCall),
     /// [Append a marker](PartitionLog::append_marker) with `acks=all`. The reply is the error code,
     /// `NONE` once the marker is committed.
@@ -64,8 +65,8 @@ type StartFn<S> = Box<
 
 /// A call for the shard of one partition of an internal topic.
 ///
-/// It hides the request, so a host cannot pass the request to the wrong method, such as a
-/// `TxnOffsetCommit` to [`commit_offsets`](crate::group::GroupCoordinator::commit_offsets).
+/// The call encapsulates the request, so a host cannot pass the request to the wrong method, such
+/// as a `TxnOffsetCommit` to [`commit_offsets`](crate::group::GroupCoordinator::commit_offsets).
 #[must_use = "the request waits for its reply"]
 pub struct ShardCall<S: Shard> {
     partition: u32,
@@ -89,7 +90,7 @@ impl<S: Shard> ShardCall<S> {
         Self { partition, start: Box::new(start) }
     }
 
-    /// A call whose reply is the coordinator's response.
+    /// Creates a call whose reply is deferred until the coordinator responds.
     pub(super) fn deferred(
         partition: u32,
         start: impl FnOnce(&mut S, RequestId, &mut S::Env<'_>) + Send + Sync + 'static,
@@ -100,7 +101,8 @@ impl<S: Shard> ShardCall<S> {
         })
     }
 
-    /// A call that reads the committed state, for [`Reply::into_value`].
+    /// Creates a call that reads the committed state and replies at once. [`Reply::into_value`]
+    /// extracts the result.
     pub(super) fn query<T: Any + Send + Sync>(
         partition: u32,
         read: impl FnOnce(&mut S, &S::Env<'_>) -> Result<T, ErrorCode> + Send + Sync + 'static,
@@ -117,9 +119,9 @@ impl<S: Shard> ShardCall<S> {
     /// Passes the call to the shard of its [partition](Self::partition), whose log is `log`. Poll
     /// the shard afterwards.
     ///
-    /// Returns the reply, or `None` if the reply is deferred: it is then the shard's response to
-    /// `request`. If `log` belongs to another partition, logs an error and replies with
-    /// `NOT_COORDINATOR`.
+    /// Returns the reply, or `None` if the reply is deferred. A deferred reply is the response to
+    /// `request` that polling the shard returns later. If `log` belongs to another partition, logs
+    /// an error and replies with `NOT_COORDINATOR`.
     #[must_use = "there is no other reply"]
     pub fn start(
         self,
@@ -172,7 +174,7 @@ pub(super) enum ReplyKind {
     /// The result for each partition of a verification.
     Verified(Vec<Result<(), ErrorCode>>),
     Value(Box<dyn Any + Send + Sync>),
-    /// The call continues with another call.
+    /// The next call to run. Its reply becomes the reply to the original call.
     Continue(Box<Call>),
 }
 
@@ -211,6 +213,7 @@ impl Reply {
         }
     }
 
+    /// The retriable error that stands in for the reply to a call that was never completed.
     pub(super) const fn missing() -> Self {
         Self(ReplyKind::Code(ErrorCode::CoordinatorNotAvailable))
     }

@@ -1,4 +1,5 @@
-//! The request context: the client, the cluster metadata, and the host's hooks.
+//! The request context: the client, the cluster metadata, and the broker's callbacks, such as its
+//! authorizer.
 
 use alloc::boxed::Box;
 use core::fmt;
@@ -58,8 +59,8 @@ pub enum Resource<'a> {
 pub type IdMatcher = Box<dyn Fn(&str) -> bool + Send + Sync>;
 
 /// The context of a request. An [`Exchange`](super::Exchange) does not borrow the context. The
-/// exchange calls the hooks only when it is created and when it builds the response, never under a
-/// shard's lock.
+/// exchange invokes the callbacks only when it is created and when it builds the response, never
+/// under a shard's lock.
 #[derive(Clone, Copy)]
 pub struct Context<'a> {
     pub(super) header: &'a RequestHeader,
@@ -77,7 +78,7 @@ impl<'a> Context<'a> {
     ///
     /// `group_partitions` and `transaction_partitions` are the partition counts that
     /// `__consumer_offsets` and `__transaction_state` have, or will be created with. Pass 0 for a
-    /// missing topic whose partition count is not certain.
+    /// topic that does not exist yet, if its partition count is not known.
     pub fn new(
         header: &'a RequestHeader,
         client_address: IpAddr,

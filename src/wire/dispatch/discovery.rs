@@ -54,8 +54,8 @@ pub const APIS: [(ApiKey, RangeInclusive<i16>); 21] = [
 /// equal the level in each [`TransactionEnv`](crate::transaction::TransactionEnv).
 pub const FEATURES: [(&str, i16); 2] = [("group.version", 1), ("transaction.version", 2)];
 
-/// The response to an `ApiVersions` request of this version, from a broker that serves `apis`, and
-/// has finalized `features` at the highest levels that it supports.
+/// The response to an `ApiVersions` request of this version, from a broker that serves `apis`. Each
+/// of `features` is a name and a maximum level, and is reported as finalized at that level.
 ///
 /// ```
 /// use kafka_coordination::wire::dispatch::{APIS, FEATURES, api_versions_response};
@@ -110,9 +110,9 @@ pub(in crate::wire) fn add_features<'a>(
 /// The response to `FindCoordinator`. Key types other than group and transaction get
 /// `INVALID_REQUEST`. O(keys).
 ///
-/// `leader` gets a partition of an internal topic, and returns the id, host and port of its leader,
-/// or `COORDINATOR_NOT_AVAILABLE` if no leader is alive. If the topic does not exist, the host
-/// starts creating it.
+/// `leader` is called with a partition of an internal topic, and returns the id, host and port of
+/// its leader, or `COORDINATOR_NOT_AVAILABLE` if no leader is alive. If the topic does not exist,
+/// `leader` should start its creation.
 #[allow(clippy::needless_pass_by_value, reason = "as `Exchange::new` takes its request")]
 pub fn find_coordinator<'a>(
     request: FindCoordinatorRequest,

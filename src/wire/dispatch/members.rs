@@ -1,6 +1,7 @@
 //! The requests of group members, for the classic and the consumer protocol.
 //!
-//! A call owns its request, so the request's buffer is freed while a member awaits the rebalance.
+//! A call owns its decoded request and drops it once started, so the request's buffer is freed
+//! while a member awaits the rebalance.
 
 use alloc::format;
 use alloc::string::String;

@@ -2,9 +2,9 @@
 //! `KafkaApis` and `GroupCoordinatorService`.
 //!
 //! An [`Exchange`] authorizes a request, looks up its topics, and splits it into [`Call`]s, one for
-//! each coordinator or partition involved. The host runs the calls and passes back each [`Reply`].
-//! The exchange then builds the response. The host does all locking and waiting, with the same code
-//! for all [`APIS`].
+//! each coordinator or partition involved. The host (the broker that embeds this crate) runs the
+//! calls and passes back each [`Reply`]. The exchange then builds the response. The host does all
+//! locking and waiting, with the same code for all [`APIS`].
 //!
 //! ```
 //! use kafka_coordination::broker::{GroupShard, PartitionLog};
@@ -165,7 +165,7 @@ impl Exchange {
 }
 
 impl<R> Exchange<R> {
-    /// `respond` gets one reply per call, in call order.
+    /// Creates an exchange whose response `respond` builds from one reply per call, in call order.
     fn from_calls<T: Into<R>>(
         calls: impl IntoIterator<Item = impl Into<Call>>,
         respond: impl FnOnce(Vec<Reply>, &Context<'_>) -> T + Send + Sync + 'static,
@@ -232,7 +232,7 @@ impl<R> fmt::Debug for Exchange<R> {
     }
 }
 
-/// The authorization checks that fail a single-group request as a whole.
+/// Runs the authorization checks that fail a single-group request as a whole.
 fn authorize_group(request: &RequestKind, context: &Context<'_>) -> Result<(), ErrorCode> {
     let read = |group_id| context.authorize(Operation::Read, Resource::Group(group_id));
     match request {

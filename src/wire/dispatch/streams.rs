@@ -74,7 +74,7 @@ fn heartbeat(request: HeartbeatRequest, context: &Context<'_>) -> Exchange<Strea
     })
 }
 
-/// No internal topic is created unless the client may create all of them.
+/// Clears the internal topics to create, unless the client is authorized to create all of them.
 fn authorize_creation(response: &mut StreamsHeartbeatResponse, context: &Context<'_>) {
     if response.topics_to_create.is_empty() || context.allows(Operation::Create, Resource::Cluster)
     {
@@ -95,8 +95,8 @@ fn authorize_creation(response: &mut StreamsHeartbeatResponse, context: &Context
     response.topics_to_create = SharedList::default();
 }
 
-/// Each group gets its own call, since it may wait for the topology description plugin. As in
-/// Kafka, the groups that are rejected here come first in the response.
+/// Each group gets its own call, since describing a group may wait for the topology description
+/// plugin. As in Kafka, the groups that are rejected here come first in the response.
 fn describe(request: &DescribeRequest, context: &Context<'_>) -> Exchange<StreamsResponse> {
     let has_operations = request.include_authorized_operations;
     let has_description = request.include_topology_description;

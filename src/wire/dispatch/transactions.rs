@@ -214,7 +214,7 @@ pub(super) fn write_markers(request: &WriteTxnMarkersRequest, context: &Context<
     let (mut seen, mut topic_keys) = (BTreeSet::new(), BTreeMap::new());
     let (mut last_topic, mut topic_key, mut name) = ("", 0, TopicName::from(""));
     for (marker, topic, index) in markers(request) {
-        // A topic name can be long, so it is read once per topic and not once per partition.
+        // A topic name can be long, so it is copied and keyed once per topic, not per partition.
         if !core::ptr::eq(topic, last_topic) {
             let new_key = topic_keys.len() + 1;
             topic_key = *topic_keys.entry(topic).or_insert(new_key);

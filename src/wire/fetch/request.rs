@@ -16,7 +16,7 @@ use super::versions::{
     FLEXIBLE_VERSION, REPLICA_STATE_VERSION, SESSIONS_VERSION, TOPIC_IDS_VERSION,
 };
 
-/// The properties of a fetch request's sender that the host supplies.
+/// The properties of a fetch request's sender that the broker supplies from the connection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_structs, reason = "constructed by hosts")]
 pub struct FetchSender {
@@ -174,7 +174,7 @@ impl RequestBuilder {
         self.message.topics.push(topic);
     }
 
-    /// Adds a topic with the partitions to forget.
+    /// Adds a topic to `forgotten_topics_data`, with the partitions to remove from the session.
     pub fn forget(&mut self, id: TopicId, name: &str, partitions: impl IntoIterator<Item = i32>) {
         if self.version < SESSIONS_VERSION {
             return;

@@ -59,7 +59,7 @@ impl ResponseBuilder {
     /// A null record set becomes empty, as Kafka's brokers send it. The aborted transactions are
     /// sent unchanged: a `read_uncommitted` fetcher expects `None`.
     ///
-    /// O(1), and O(the name's length) for a topic's first partition below version 13.
+    /// O(1), or O(the name's length) below version 13.
     pub fn push(&mut self, id: TopicId, name: &str, mut partition: PartitionData) {
         partition.records.get_or_insert_with(Bytes::new);
         if self.version < PREFERRED_REPLICA_VERSION {

@@ -35,8 +35,9 @@ pub fn named_groups(group_ids: &[GroupId]) -> Vec<&str> {
 /// One group's entry in a `DescribeGroups` response of this version, from the result of
 /// [`describe`](crate::group::GroupCoordinator::describe). O(members).
 ///
-/// If the request sets `include_authorized_operations` and there is no error, the host adds the
-/// operations. Without access control these are all group operations, 3400 as a bit field.
+/// If the request sets `include_authorized_operations` and there is no error, the host sets
+/// `authorized_operations`. Without an authorizer the value is 3400, the bit field of all group
+/// operations.
 pub fn described_group(
     group_id: &str,
     result: Result<ClassicGroupView<'_>, ClassicGroupError>,

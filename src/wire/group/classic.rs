@@ -27,7 +27,7 @@ const PROTOCOL_NAME_VERSION: i16 = 5;
 /// The first version of `LeaveGroup` with several members.
 const BATCHED_LEAVE_VERSION: i16 = 3;
 
-/// The client id and client host of a request. A group's description shows them for each member.
+/// The client id and client host of a request, which `DescribeGroups` reports for each member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "what a group shows of a client")]
 pub struct GroupClient<'a> {
@@ -106,8 +106,8 @@ fn no_protocol(version: i16) -> Option<StrBytes> {
 /// memory.
 ///
 /// # Errors
-/// [`ClassicGroupError::Protocols`] if the protocol type or name is null, from version 5 on. `call`
-/// is not called then.
+/// [`ClassicGroupError::Protocols`] if the protocol type or name is null, from version 5 on. In
+/// that case `call` is not called.
 pub fn with_sync_group<T>(
     request: &SyncGroupRequest,
     version: i16,

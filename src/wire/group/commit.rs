@@ -136,8 +136,8 @@ impl PendingCommit {
         &self.request.group_id
     }
 
-    /// Calls `call` with the coordinator's request, which has the accepted partitions.
-    /// O(partitions).
+    /// Calls `call` with the request for the coordinator, which has only the partitions that passed
+    /// the topic lookup and authorization. O(partitions).
     #[doc(alias = "with_request")]
     pub fn ask<T>(&self, call: impl FnOnce(&CommitOffsets<'_>) -> T) -> T {
         let request = &self.request;
@@ -272,8 +272,8 @@ impl PendingTxnCommit {
         Producer { id: *self.request.producer_id, epoch: self.request.producer_epoch }
     }
 
-    /// Calls `call` with the coordinator's request, which has the accepted partitions.
-    /// O(partitions).
+    /// Calls `call` with the request for the coordinator, which has only the partitions that passed
+    /// the topic lookup and authorization. O(partitions).
     #[doc(alias = "with_request")]
     pub fn ask<T>(&self, call: impl FnOnce(Producer, &CommitOffsets<'_>) -> T) -> T {
         let request = &self.request;
@@ -368,8 +368,9 @@ impl PendingDelete {
         &self.group_id
     }
 
-    /// Calls `call` with the group id and the accepted partitions. The list may be empty: the
-    /// coordinator still reports whether the group exists. O(partitions).
+    /// Calls `call` with the group id and the partitions that passed the topic lookup and
+    /// authorization. The list may be empty: the coordinator still reports whether the group
+    /// exists. O(partitions).
     #[doc(alias = "with_request")]
     pub fn ask<T>(&self, call: impl FnOnce(&str, &[(&str, i32)]) -> T) -> T {
         let partitions = self.topics.accepted();

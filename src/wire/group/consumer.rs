@@ -95,7 +95,8 @@ pub fn consumer_heartbeat_response(
         .with_assignment(assignment)
 }
 
-/// The error message. As in Kafka, it is null for the coordinator's own failures.
+/// The error message. As in Kafka, it is null if the coordinator is unavailable or has an internal
+/// error.
 fn error_message(error: ConsumerGroupError) -> Option<StrBytes> {
     match error {
         ConsumerGroupError::Failed | ConsumerGroupError::Unavailable { .. } => None,
@@ -107,8 +108,8 @@ fn error_message(error: ConsumerGroupError) -> Option<StrBytes> {
 /// [`describe_consumer_group`](crate::group::GroupCoordinator::describe_consumer_group) for the
 /// same `image`. O(members and partitions).
 ///
-/// If the request sets `include_authorized_operations` and there is no error, the host adds the
-/// operations, as for [`described_group`](super::described_group).
+/// If the request sets `include_authorized_operations` and there is no error, the host sets
+/// `authorized_operations`, as for [`described_group`](super::described_group).
 pub fn described_consumer_group(
     group_id: &str,
     result: Result<ConsumerGroupDescription, ConsumerGroupError>,

@@ -1,4 +1,4 @@
-//! Error responses to requests that the host rejects without calling a coordinator.
+//! Error responses to requests that the broker rejects without calling a coordinator.
 
 use kafka_protocol::messages::consumer_group_describe_response::DescribedGroup as DescribedConsumerGroup;
 use kafka_protocol::messages::delete_groups_response::DeletableGroupResult;
@@ -16,9 +16,9 @@ use super::{
 use crate::error_code::ErrorCode;
 use crate::group::{ClassicGroupError, ConsumerGroupError};
 
-/// The response to a request that the host rejects without calling a coordinator: the group has no
-/// coordinator here, or authorization failed. `None` if this module does not handle the request's
-/// API.
+/// The response to a request that the host rejects without calling a coordinator: this broker is
+/// not the group's coordinator, or authorization failed. `None` if this module does not handle the
+/// request's API.
 ///
 /// As in Kafka, a classic `Heartbeat` gets no error while the coordinator is loading.
 ///

@@ -1,7 +1,7 @@
 //! The messages of groups, for [`crate::group::GroupCoordinator`].
 //!
 //! On the [`broker`](crate::broker) layer, [`dispatch`](super::dispatch) calls these functions for
-//! the host.
+//! the host (the broker that embeds this crate).
 //!
 //! | API | versions | request | response |
 //! | --- | --- | --- | --- |
@@ -21,7 +21,7 @@
 //! | any of these APIs | | | [`error_response`], if the host rejects the whole request |
 //!
 //! The `with_*` functions pass a borrowed view of a request to a closure, which calls the
-//! coordinator. Functions take the request version where versions differ in more than their fields.
+//! coordinator. A function takes the request version if its behaviour depends on the version.
 //!
 //! Offset requests refer to topics, which the coordinator does not look up. The `Pending*` types
 //! resolve topic names and ids, filter out the partitions that do not exist, and add the errors of

@@ -25,6 +25,7 @@ pub(super) fn check(cursor: &mut Cursor<'_>, layout: &Layout) -> Result<CheckRes
 /// The result of [`check`].
 #[derive(Clone, Copy, Debug)]
 pub(super) struct CheckResult {
+    /// Whether `kafka-protocol` decodes the bytes as Kafka does, if all strings are UTF-8.
     pub(super) is_canonical: bool,
     /// The number of array elements and unknown tagged fields.
     pub(super) elements: usize,
@@ -91,7 +92,8 @@ impl Checker<'_, '_> {
         self.kind(field.name, &field.kind, field.is_nullable(self.layout.version))
     }
 
-    /// The recursion depth is bounded by the schema, which is a constant of a few levels.
+    /// Validates a value of this kind. The recursion depth is bounded by the nesting of the schema,
+    /// which is a few levels.
     fn kind(
         &mut self,
         name: &'static str,

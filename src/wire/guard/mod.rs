@@ -5,6 +5,7 @@
 //! its schema ([`messages`]): [`check`](mod@check) rejects what Kafka rejects, and bounds what
 //! decoding allocates. Most messages are *canonical*: `kafka-protocol` decodes them as Kafka does.
 //! Any other message is first re-encoded in the form that `kafka-protocol` accepts ([`translate`]).
+//! In this module, *codec* means `kafka-protocol`.
 
 mod check;
 mod cursor;
@@ -48,14 +49,14 @@ pub fn supported_response_versions(api_key: i16) -> Option<RangeInclusive<i16>> 
     find(RESPONSES, api_key).map(Message::versions)
 }
 
-/// A message that has been checked.
+/// A message that has been validated against its schema.
 #[derive(Debug)]
 pub(super) struct CheckedMessage {
     header: CheckedPart,
     body: CheckedPart,
 }
 
-/// The header or the body of a message that has been checked.
+/// The header or the body of a validated message.
 #[derive(Debug)]
 struct CheckedPart {
     layout: Layout,
@@ -71,9 +72,9 @@ impl CheckedMessage {
         self.header.elements + self.body.elements
     }
 
-    /// Decodes `message`, which must be the checked message. `header` and `body` decode their part
-    /// at the version passed to them. The result shares the message's buffer, unless a part had to
-    /// be re-encoded.
+    /// Decodes `message`, which must be the bytes that were validated. `header` and `body` decode
+    /// their part at the version passed to them. The result shares the message's buffer, unless a
+    /// part had to be re-encoded.
     pub(super) fn decode<H, B, E: Display, F: Display>(
         &self,
         message: &Bytes,
@@ -177,7 +178,7 @@ fn encode_body<E: Display>(
     Ok(())
 }
 
-/// `messages` must be sorted by API key.
+/// Finds the schema of an API in `messages`, which must be sorted by API key.
 fn find(messages: &'static [Message], api_key: i16) -> Option<&'static Message> {
     let index = messages.binary_search_by_key(&api_key, |message| message.api_key);
     index.ok().and_then(|index| messages.get(index))
@@ -196,7 +197,7 @@ fn find_schema(
     Ok(message)
 }
 
-/// Trailing bytes after the body are ignored.
+/// Validates the header and the body. Trailing bytes after the body are ignored.
 fn check_parts(bytes: &[u8], header: Layout, body: Layout) -> Result<CheckedMessage, WireError> {
     let header = CheckedPart::check(bytes, 0, header)?;
     let body = CheckedPart::check(bytes, header.range.end, body)?;

@@ -20,8 +20,8 @@ pub(super) struct Message {
     pub(super) fields: &'static [Field],
 }
 
-/// A first version that is never reached: the message is never flexible, or the field never
-/// nullable.
+/// The `flexible_from` of a message that is never flexible, and the `nullable_since` of a field
+/// that is never nullable.
 pub(super) const NEVER: i16 = i16::MAX;
 
 /// The base schema of a request: no fields, flexible at every version, and the versions of its

@@ -1,6 +1,6 @@
-//! Tests every array of every message at every version, with minimal elements and with false
-//! counts. The messages are generated from the schemas, so a new API is covered as soon as it has a
-//! schema, and a schema that differs from `kafka-protocol` fails here.
+//! Tests every array of every message at every version, with minimal elements and with declared
+//! counts that exceed the input. The messages are generated from the schemas, so a new API is
+//! covered as soon as it has a schema, and a schema that differs from `kafka-protocol` fails here.
 
 use super::messages::{REQUESTS, RESPONSES};
 use super::schema::{Field, FieldKind, Message, find_tagged_field};
@@ -34,7 +34,7 @@ struct MessageBuilder {
 enum Fill {
     /// This many elements.
     Elements(usize),
-    /// This many elements, each with an unknown tagged field if that is possible.
+    /// This many elements, each with an unknown tagged field if it is a flexible struct.
     Tagged(usize),
     /// This declared count, without any elements.
     DeclaredCount(u32),

@@ -151,7 +151,7 @@ impl ReplyTo {
     /// Encodes the header and body of a replica's reply, without the frame's length prefix.
     ///
     /// `bytes` are the records for a `Fetch` response, or the snapshot chunk for a `FetchSnapshot`
-    /// response, as the host has read them. Other APIs ignore them. O(bytes).
+    /// response, which the host has read from storage. Other APIs ignore `bytes`. O(bytes).
     ///
     /// # Errors
     /// [`WireError::UnsupportedApi`] if the reply is for another API; [`WireError::Malformed`] if a

@@ -36,9 +36,9 @@ pub struct RequestSender<'a> {
 /// latest version that `peer` supports. Keep the returned preamble for [`decode_answer`].
 ///
 /// # Errors
-/// - [`WireError::UnsupportedVersion`]: no version of the peer can express the request. Pass
-///   [`Response::Failed`] with `UNSUPPORTED_VERSION` to the replica, which handles it: if a peer
-///   lacks pre-vote, the replica starts an election at once.
+/// - [`WireError::UnsupportedVersion`]: the peer supports no version that can express the request.
+///   Pass [`Response::Failed`] with `UNSUPPORTED_VERSION` to the replica, which handles it: if a
+///   peer lacks pre-vote, the replica starts an election at once.
 /// - [`WireError::Malformed`]: a field is too long to encode.
 pub fn encode_request(
     request: &Request,
@@ -157,9 +157,9 @@ impl<'a> RequestEncoder<'a> {
 /// of the request, and `listener` is the controller listener that the replicas use.
 ///
 /// Lengths, counts and batches are checked before anything is allocated for them, as in
-/// [`decode_request`](crate::wire::decode_request): a leader cannot choose how much memory its
-/// response takes. Records and snapshot chunks share the buffer of `response`. An unknown error
-/// code becomes `UNKNOWN_SERVER_ERROR`.
+/// [`decode_request`](crate::wire::decode_request), so memory use is bounded by the size of the
+/// response. Records and snapshot chunks share the buffer of `response`. An unknown error code
+/// becomes `UNKNOWN_SERVER_ERROR`.
 ///
 /// # Errors
 /// - [`WireError::Correlation`]: the response belongs to another request.

@@ -39,7 +39,7 @@ impl RequestOrigin<'_> {
     }
 }
 
-/// Returns the list's element, if the list has exactly one element.
+/// Returns the only element, or `None` if the list does not have exactly one.
 pub(super) const fn single<T>(list: &[T]) -> Option<&T> {
     match list {
         [single] => Some(single),

@@ -50,6 +50,8 @@ pub fn served_versions() -> impl Iterator<Item = (i16, RangeInclusive<i16>)> {
     SERVED_APIS.into_iter().map(|(key, first, last)| (key as i16, first..=last))
 }
 
+/// Checks that a replica serves this API at this version.
+///
 /// # Errors
 /// [`WireError::UnsupportedApi`], [`WireError::UnsupportedVersion`].
 pub(super) fn check_served(api_key: i16, version: i16) -> Result<(), WireError> {

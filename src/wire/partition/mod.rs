@@ -33,8 +33,8 @@ use kafka_protocol::messages::{
 /// The message for an [`Effect::AlterPartition`](partition::Effect::AlterPartition). O(total size
 /// of the proposed ISRs).
 ///
-/// Use version 3 if the controller supports it. Version 2 has no broker epochs, so it cannot keep a
-/// follower that has restarted out of the ISR (KIP-903).
+/// Use version 3 if the controller supports it. Version 2 has no broker epochs, so the controller
+/// cannot reject the addition of a follower that has restarted since its last fetch (KIP-903).
 pub fn alter_partition_request(
     request: &partition::AlterPartitionRequest,
     version: i16,

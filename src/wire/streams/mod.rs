@@ -1,7 +1,7 @@
 //! The messages of streams groups (KIP-1071) and of their topology descriptions (KIP-1331).
 //!
-//! `kafka-protocol` has no types for them, so this module has its own. A host tests the API key of
-//! each request with [`StreamsApi::from_key`], and on a match takes these steps:
+//! `kafka-protocol` has no types for these messages, so this module defines them. A broker tests
+//! the API key of each request with [`StreamsApi::from_key`], and on a match takes these steps:
 //!
 //! 1. [`decode_request`].
 //! 2. [`Exchange::streams`](super::dispatch::Exchange::streams). Run it like any other exchange.

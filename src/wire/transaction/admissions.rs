@@ -57,12 +57,12 @@ impl<W> Default for AdmissionBatch<W> {
 }
 
 impl<W> AdmissionBatch<W> {
-    /// Whether the batch has no admissions, and need not be sent.
+    /// Whether the batch is empty, and need not be sent.
     pub const fn is_empty(&self) -> bool {
         self.admissions.is_empty()
     }
 
-    /// Adds an admission. O(1).
+    /// Adds a partition to verify or to add to its transaction. O(1).
     pub fn push(&mut self, transactional_id: &str, admission: &Admission, waiter: W) {
         let pending =
             admission.with_request(transactional_id, |add, verify_only| PendingAdmission {

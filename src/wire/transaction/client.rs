@@ -27,8 +27,8 @@ const INIT_PRODUCER_ID_FENCED_VERSION: i16 = 4;
 /// Kafka's `NO_PRODUCER_ID` and `NO_PRODUCER_EPOCH`.
 const NO_PRODUCER: ProducerKey = ProducerKey::new(-1, -1);
 
-/// Converts an `InitProducerId` request for the coordinator. `None` if it has no transactional id:
-/// respond with a new producer id and epoch 0.
+/// Converts an `InitProducerId` request for the coordinator. Returns `None` if the request has no
+/// transactional id: respond with a new producer id and epoch 0.
 ///
 /// # Errors
 /// [`TransactionError::HalfProducer`] if only one of the producer id and epoch is set.

@@ -109,10 +109,10 @@ impl<C: PartialEq> MarkerBatch<C> {
         WriteTxnMarkersRequest::default().with_markers(markers.collect())
     }
 
-    /// Returns the outcomes of each marker, for
-    /// [`marked`](crate::transaction::TransactionCoordinator::marked) of its coordinator. Without a
-    /// response every outcome is [`MarkOutcome::Lost`]. O(n log n), with n partitions in the batch
-    /// and the response.
+    /// Returns the outcomes of each marker, to pass to
+    /// [`marked`](crate::transaction::TransactionCoordinator::marked) on the marker's coordinator.
+    /// Without a response every outcome is [`MarkOutcome::Lost`]. O(n log n), with n partitions in
+    /// the batch and the response.
     ///
     /// A response is keyed by producer id, not by marker, so each marker gets the results of its
     /// own partitions. A partition that is missing from the response, or has conflicting results
@@ -154,7 +154,7 @@ impl<C: PartialEq> MarkerBatch<C> {
     }
 }
 
-/// The markers in a `WriteTxnMarkers` request, each with a partition to which it is to be written.
+/// The markers in a `WriteTxnMarkers` request: one `(marker, topic, partition)` per partition.
 ///
 /// Version 1 has no transaction version, which then defaults to 0.
 pub fn markers(

@@ -18,7 +18,7 @@ use crate::topic::TopicName;
 use crate::transaction::{AddPartitions, ProducerKey, TopicPartitions};
 use crate::transaction_version::TransactionVersion;
 
-/// The first version that brokers send, with many transactions.
+/// The first version that only brokers send, which batches several transactions.
 pub(in crate::wire) const BATCHED_VERSION: i16 = 4;
 
 /// The topics that clients may not add to a transaction.
@@ -118,7 +118,8 @@ impl<'m> AddedPartitions<'m> {
     /// name for each topic. O(partitions).
     ///
     /// Up to version 3, which clients send, Kafka's internal topics get
-    /// `TOPIC_AUTHORIZATION_FAILED` without a call of `find`, also on a broker without ACLs.
+    /// `TOPIC_AUTHORIZATION_FAILED`, even on a broker without ACLs. `find` is not called for those
+    /// topics.
     ///
     /// # Errors
     /// If `find` rejects a partition, no partition is added. The error has a code for each
@@ -185,6 +186,7 @@ pub struct AddPartitionsReply {
     version: i16,
     /// The results of each transaction, and whether they have been set.
     results: Vec<(AddPartitionsToTxnResult, bool)>,
+    /// The number of transactions that have no results yet.
     missing: usize,
 }
 

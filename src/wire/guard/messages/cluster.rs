@@ -1,4 +1,4 @@
-//! The cluster and its topics.
+//! The schemas of the APIs for cluster metadata, topics, ACLs, features and log directories.
 
 use crate::wire::fields::{CLUSTER_ID, IS_CORDONED, NODE_ID};
 use crate::wire::guard::schema::FieldKind::{self, Array, String, Struct};

@@ -12,7 +12,7 @@ use kafka_protocol::messages::{
 const THROTTLE: Field = Field::new("throttle_time_ms", INT32);
 const ERROR: Field = Field::new("error_code", INT16);
 
-/// Sorted by API key. Only `wire::cluster` decodes these.
+/// The responses that only `wire::cluster` decodes, sorted by API key.
 pub(in crate::wire::guard) const RESPONSES: &[Message] = &[
     Message {
         flexible_from: 5,

@@ -1,4 +1,4 @@
-//! Reading and writing records.
+//! The schemas of `Produce`, `Fetch`, `ListOffsets` and `DeleteRecords`.
 
 use crate::wire::guard::schema::FieldKind::{Array, Bytes, String, Struct};
 use crate::wire::guard::schema::{

@@ -1,7 +1,7 @@
 //! The schemas of the supported messages, at the versions that Apache Kafka 4.4.0 serves.
 //!
-//! To add an API, put its schema in the matching submodule and list it below. The tests then cover
-//! it.
+//! To add an API, put its schema in the matching submodule and list it below. The tests cover every
+//! listed schema.
 
 mod cluster;
 mod configs;
