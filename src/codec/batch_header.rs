@@ -175,13 +175,13 @@ impl BatchHeader {
     /// records.
     fn check_count(&self, bytes: usize) -> Result<(), RecordBatchError> {
         let &Self { count, last_offset_delta, .. } = self;
-        let possible = match (self.compression, bytes) {
+        let valid_counts = match (self.compression, bytes) {
             (_, 0) => 0..=0,
             (Compression::None, bytes) => 1..=bytes / MIN_RECORD_SIZE,
             _ => 1..=usize::MAX,
         };
-        let has_offsets = i64::from(count) <= i64::from(last_offset_delta) + 1;
-        if has_offsets && usize::try_from(count).is_ok_and(|count| possible.contains(&count)) {
+        let is_within_offset_range = i64::from(count) <= i64::from(last_offset_delta) + 1;
+        if is_within_offset_range && usize::try_from(count).is_ok_and(|count| valid_counts.contains(&count)) {
             return Ok(());
         }
         Err(RecordBatchError::Count { count, last_offset_delta, bytes })

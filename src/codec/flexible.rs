@@ -146,10 +146,10 @@ impl<T: Flexible> Flexible for Option<Vec<T>> {
     fn read(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
         let Some(count) = reader.compact_count(1, "an array")? else { return Ok(None) };
         let mut elements = Vec::new();
-        for read in 0..count {
+        for index in 0..count {
             // The capacity doubles, but never exceeds the count.
-            if read == elements.capacity() {
-                elements.reserve_exact(read.max(4).min(count - read));
+            if index == elements.capacity() {
+                elements.reserve_exact(index.max(4).min(count - index));
             }
             elements.push(T::read(reader)?);
         }

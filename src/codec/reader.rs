@@ -215,8 +215,8 @@ impl<'a> Reader<'a> {
         min_element_size: usize,
         field: &'static str,
     ) -> Result<usize, Malformed> {
-        let fits = count <= self.0.len() / min_element_size.max(1);
-        if fits {
+        let is_in_bounds = count <= self.0.len() / min_element_size.max(1);
+        if is_in_bounds {
             Ok(count)
         } else {
             Err(self.truncated(count.saturating_mul(min_element_size), field))

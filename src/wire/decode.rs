@@ -3,7 +3,7 @@
 use super::encode::malformed;
 use super::fields::move_from_tags;
 use super::streams::StreamsApi;
-use super::{WireError, guard};
+use super::{WireError, validation};
 use bytes::Bytes;
 use core::fmt::Display;
 use kafka_protocol::messages::{
@@ -106,7 +106,7 @@ impl Preamble {
 #[allow(clippy::needless_pass_by_value, reason = "what is decoded shares its bytes")]
 pub fn decode_request(request: Bytes) -> Result<(RequestHeader, RequestKind), WireError> {
     let Preamble { api_key, api_version: version, .. } = Preamble::read(&request)?;
-    let checked = guard::check_request(&request, api_key, version)?;
+    let checked = validation::check_request(&request, api_key, version)?;
     let key = ApiKey::try_from(api_key).map_err(|()| WireError::UnsupportedApi { api_key })?;
     let (header, mut body) = checked.decode(
         &request,
@@ -156,7 +156,7 @@ fn has_unknown_element(filter: &DescribeAclsRequest) -> bool {
 pub fn request_elements(request: &[u8]) -> Result<usize, WireError> {
     let Preamble { api_key, api_version, .. } = Preamble::read(request)?;
     let is_streams = StreamsApi::from_key(api_key).is_some();
-    let check = if is_streams { guard::check_streams_request } else { guard::check_request };
+    let check = if is_streams { validation::check_streams_request } else { validation::check_request };
     Ok(check(request, api_key, api_version)?.elements())
 }
 
@@ -209,7 +209,7 @@ fn decode_checked<T, E: Display>(
     decode: impl Fn(&mut Bytes, i16) -> Result<T, E>,
 ) -> Result<(ResponseHeader, T), WireError> {
     let decode = |version| {
-        guard::check_response(&response, key as i16, version)?.decode(
+        validation::check_response(&response, key as i16, version)?.decode(
             &response,
             |bytes, version| ResponseHeader::decode(bytes, key.response_header_version(version)),
             &decode,

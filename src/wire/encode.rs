@@ -1,7 +1,7 @@
 //! Encoding of requests and responses at every version that Kafka 4.4.0 serves.
 
 use super::fields::move_to_tags;
-use super::{Preamble, WireError, guard};
+use super::{Preamble, WireError, validation};
 use alloc::format;
 use bytes::BytesMut;
 use core::fmt::Display;
@@ -26,7 +26,7 @@ pub fn encode_request(
     let (api_key, version) = (header.request_api_key, header.request_api_version);
     let key = api(api_key)?;
     header.encode(out, key.request_header_version(version)).map_err(malformed(api_key, version))?;
-    guard::encode_request(api_key, version, out, |out, codec_version| {
+    validation::encode_request(api_key, version, out, |out, codec_version| {
         if version == codec_version {
             return body.encode(out, version);
         }
@@ -62,14 +62,14 @@ pub(super) fn encode_response_with<E: Display>(
     encode: impl FnOnce(&mut BytesMut, i16) -> Result<(), E>,
 ) -> Result<(), WireError> {
     let Preamble { api_key, api_version, correlation_id } = request;
-    let versions = guard::request_versions(api_key);
+    let versions = validation::request_versions(api_key);
     let is_unknown = versions.is_some_and(|versions| !versions.contains(&api_version));
     let falls_back = api_key == ApiKey::ApiVersions as i16 && is_unknown;
     let version = if falls_back { 0 } else { api_version };
     let header = ResponseHeader::default().with_correlation_id(correlation_id);
     let header_version = api(api_key)?.response_header_version(version);
     header.encode(out, header_version).map_err(malformed(api_key, version))?;
-    guard::encode_response(api_key, version, out, encode)
+    validation::encode_response(api_key, version, out, encode)
 }
 
 fn api(api_key: i16) -> Result<ApiKey, WireError> {

@@ -211,7 +211,7 @@ pub trait AckWhenCommittedField: Sized {
 
     /// Sets whether the leader waits for the commit.
     #[must_use]
-    fn with_ack_when_committed(self, waits: bool) -> Self;
+    fn with_ack_when_committed(self, ack_when_committed: bool) -> Self;
 }
 
 impl AckWhenCommittedField for AddRaftVoterRequest {
@@ -219,8 +219,8 @@ impl AckWhenCommittedField for AddRaftVoterRequest {
         ACK_WHEN_COMMITTED.get(&self.unknown_tagged_fields) != [0]
     }
 
-    fn with_ack_when_committed(mut self, waits: bool) -> Self {
-        ACK_WHEN_COMMITTED.set(&mut self.unknown_tagged_fields, &[waits.into()]);
+    fn with_ack_when_committed(mut self, ack_when_committed: bool) -> Self {
+        ACK_WHEN_COMMITTED.set(&mut self.unknown_tagged_fields, &[ack_when_committed.into()]);
         self
     }
 }

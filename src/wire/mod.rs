@@ -36,7 +36,7 @@ pub mod transaction;
 mod decode;
 mod encode;
 mod error;
-mod guard;
+mod validation;
 
 pub use {bytes, kafka_protocol};
 
@@ -47,8 +47,8 @@ pub use decode::{
 pub use encode::{encode_request, encode_response};
 pub use error::WireError;
 #[expect(deprecated, reason = "it stays where it was")]
-pub use guard::supported_versions;
-pub use guard::{request_versions, supported_response_versions};
+pub use validation::supported_versions;
+pub use validation::{request_versions, supported_response_versions};
 
 use alloc::borrow::ToOwned as _;
 use kafka_protocol::protocol::StrBytes;

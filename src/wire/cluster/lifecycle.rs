@@ -107,10 +107,10 @@ impl ControllerConnection {
         let version = self.version::<AssignReplicasToDirsRequest>(0..=0)?;
         let mut sorted = assignments.to_vec();
         sort(&mut sorted);
-        let topic = |of_topic: &[DirectoryAssignment]| {
-            let indexes = of_topic.iter().map(|it| it.partition.partition);
+        let topic = |topic_assignments: &[DirectoryAssignment]| {
+            let indexes = topic_assignments.iter().map(|it| it.partition.partition);
             let partitions = indexes.map(|it| PartitionData::default().with_partition_index(it));
-            let id = of_topic.first()?.partition.topic_id.into();
+            let id = topic_assignments.first()?.partition.topic_id.into();
             Some(TopicData::default().with_topic_id(id).with_partitions(partitions.collect()))
         };
         let directories = sorted.chunk_by(|a, b| a.directory == b.directory).filter_map(|all| {

@@ -212,20 +212,20 @@ impl<'a> ClusterView<'a> {
         request: &DescribeTopicPartitionsRequest,
     ) -> DescribeTopicPartitionsResponse {
         let image = self.view.image();
-        let named = |name| {
+        let topic_entry = |name| {
             DescribeTopicPartitionsResponseTopic::default().with_name(Some(str_bytes(name).into()))
         };
         let requested = || request.topics.iter().map(|topic| topic.name.as_str());
         let cursor = request.cursor.as_ref().map(|it| (it.topic_name.as_str(), it.partition_index));
         let (first_name, first_index) = cursor.unwrap_or_default();
         let mut response = DescribeTopicPartitionsResponse::default();
-        let is_all = request.topics.is_empty();
-        if first_index < 0 || cursor.is_some() && !is_all && !requested().any(|it| it == first_name)
+        let is_all_topics = request.topics.is_empty();
+        if first_index < 0 || cursor.is_some() && !is_all_topics && !requested().any(|it| it == first_name)
         {
-            let invalid = |name| named(name).with_error_code(ErrorCode::InvalidRequest.code());
+            let invalid = |name| topic_entry(name).with_error_code(ErrorCode::InvalidRequest.code());
             return response.with_topics(requested().map(invalid).collect());
         }
-        let all = is_all.then(|| image.topic_names_from(first_name)).into_iter().flatten();
+        let all = is_all_topics.then(|| image.topic_names_from(first_name)).into_iter().flatten();
         let mut remaining = request.response_partition_limit.min(self.partitions_max).max(1);
         for name in all.chain(distinct(requested().filter(|&name| name >= first_name))) {
             let cursor = |index| {
@@ -236,7 +236,7 @@ impl<'a> ClusterView<'a> {
             if remaining == 0 {
                 return response.with_next_cursor(Some(cursor(0)));
             }
-            let topic = named(name).with_topic_authorized_operations(TOPIC_OPERATIONS);
+            let topic = topic_entry(name).with_topic_authorized_operations(TOPIC_OPERATIONS);
             let topic = topic.with_is_internal(is_internal(name));
             let Some(found) = image.topic_by_name(name) else {
                 response.topics.push(topic.with_error_code(missing_topic_error(name).code()));

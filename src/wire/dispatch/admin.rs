@@ -90,7 +90,7 @@ impl IdsByPartition {
 }
 
 pub(super) fn describe_groups(request: &DescribeGroupsRequest, context: &Context<'_>) -> Exchange {
-    let (version, has_operations) = (context.version(), request.include_authorized_operations);
+    let (version, include_operations) = (context.version(), request.include_authorized_operations);
     let partitioned_ids = IdsByPartition::groups(&request.groups, Operation::Describe, context);
     let calls = partitioned_ids.queries(move |shard: &mut GroupShard, id, _| {
         described_group(id, shard.coordinator().describe(id), version)
@@ -100,7 +100,7 @@ pub(super) fn describe_groups(request: &DescribeGroupsRequest, context: &Context
             .merge(replies.into_iter().map(Reply::into_value), |id, code| {
                 described_group(id, Err(ClassicGroupError::Coordinator { code }), version)
             });
-        for group in groups.iter_mut().filter(|group| has_operations && group.error_code == 0) {
+        for group in groups.iter_mut().filter(|group| include_operations && group.error_code == 0) {
             group.authorized_operations = context.group_operations(&group.group_id);
         }
         DescribeGroupsResponse::default().with_groups(groups)
@@ -113,7 +113,7 @@ pub(super) fn describe_consumer_groups(
 ) -> Exchange {
     const UNAUTHORIZED_TOPICS: &str =
         "The group has described topic(s) that the client is not authorized to describe.";
-    let has_operations = request.include_authorized_operations;
+    let include_operations = request.include_authorized_operations;
     let partitioned_ids = IdsByPartition::groups(&request.group_ids, Operation::Describe, context);
     let calls = partitioned_ids.queries(|shard: &mut GroupShard, id, env| {
         let group = shard.coordinator().describe_consumer_group(id, env.image);
@@ -134,7 +134,7 @@ pub(super) fn describe_consumer_groups(
             if !topics.into_iter().all(|topic| context.may_describe(topic)) {
                 *group = error_result(&group.group_id, ErrorCode::TopicAuthorizationFailed)
                     .with_error_message(Some(StrBytes::from_static_str(UNAUTHORIZED_TOPICS)));
-            } else if has_operations {
+            } else if include_operations {
                 group.authorized_operations = context.group_operations(&group.group_id);
             }
         }

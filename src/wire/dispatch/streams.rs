@@ -98,27 +98,27 @@ fn authorize_creation(response: &mut StreamsHeartbeatResponse, context: &Context
 /// Each group gets its own call, since describing a group may wait for the topology description
 /// plugin. As in Kafka, the groups that are rejected here come first in the response.
 fn describe(request: &DescribeRequest, context: &Context<'_>) -> Exchange<StreamsResponse> {
-    let has_operations = request.include_authorized_operations;
-    let has_description = request.include_topology_description;
-    let (mut groups, mut empty, mut accepted_ids) = (Vec::new(), None, Vec::new());
+    let include_operations = request.include_authorized_operations;
+    let include_description = request.include_topology_description;
+    let (mut groups, mut empty_id, mut accepted_ids) = (Vec::new(), None, Vec::new());
     let mut seen = BTreeSet::new();
     for group_id in request.group_ids.iter().filter(|&id| seen.insert(id)).cloned() {
         match context.authorize(Operation::Describe, Resource::Group(&group_id)) {
             Err(code) => groups.push(DescribedGroup::failed(group_id, code)),
-            Ok(()) if group_id.is_empty() => empty = Some(group_id),
+            Ok(()) if group_id.is_empty() => empty_id = Some(group_id),
             Ok(()) => accepted_ids.push(group_id),
         }
     }
-    groups.extend(empty.map(|id| DescribedGroup::failed(id, ErrorCode::InvalidGroupId)));
+    groups.extend(empty_id.map(|id| DescribedGroup::failed(id, ErrorCode::InvalidGroupId)));
     let calls = accepted_ids.iter().cloned().map(|group_id: String| {
         GroupCall::deferred(context.group_partition(&group_id), move |shard, id, _| {
-            shard.describe_streams_group(id, &group_id, has_description);
+            shard.describe_streams_group(id, &group_id, include_description);
         })
     });
     Exchange::from_calls(calls.collect::<Vec<_>>(), move |replies, context| {
         groups.extend(accepted_ids.into_iter().zip(replies).map(|(group_id, reply)| {
             let mut group = described_group(group_id, reply, context);
-            if has_operations && group.result.is_ok() {
+            if include_operations && group.result.is_ok() {
                 group.authorized_operations = Some(context.group_operations(&group.group_id));
             }
             group

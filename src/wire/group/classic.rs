@@ -167,14 +167,14 @@ pub fn with_leave_group<T>(
     version: i16,
     call: impl FnOnce(&LeaveGroup<'_>) -> T,
 ) -> T {
-    let one = [LeavingMember { member_id: &request.member_id, instance_id: None }];
-    let many: Vec<_> = { request.members.iter() }
+    let single = [LeavingMember { member_id: &request.member_id, instance_id: None }];
+    let batch: Vec<_> = { request.members.iter() }
         .map(|it| LeavingMember {
             member_id: &it.member_id,
             instance_id: it.group_instance_id.as_deref(),
         })
         .collect();
-    let members = if version >= BATCHED_LEAVE_VERSION { many.as_slice() } else { &one };
+    let members = if version >= BATCHED_LEAVE_VERSION { batch.as_slice() } else { &single };
     call(&LeaveGroup { group_id: &request.group_id, members })
 }
 

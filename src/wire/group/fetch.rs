@@ -166,10 +166,10 @@ impl PendingFetch {
                 let topics = topics.filter_map(|offsets| {
                     let (name, ..) = offsets.first()?;
                     let id = image.topic_by_name(name).map(TopicView::id);
-                    let is_named = self.version < TOPIC_IDS_VERSION || id.is_some();
+                    let is_identifiable = self.version < TOPIC_IDS_VERSION || id.is_some();
                     let partitions =
                         offsets.iter().map(|(_, it, offset)| partition(*it, offset.clone()));
-                    (is_named && may_describe(name)).then(|| {
+                    (is_identifiable && may_describe(name)).then(|| {
                         OffsetFetchResponseTopics::default()
                             .with_name(str_bytes(name).into())
                             .with_topic_id(id.unwrap_or_default().into())

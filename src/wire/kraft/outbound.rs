@@ -47,11 +47,11 @@ pub fn encode_request(
     correlation_id: i32,
 ) -> Result<(Preamble, Bytes), WireError> {
     let cluster_id = sender.cluster_id;
-    let encoder_for = |key, first| RequestEncoder::new(key, first, sender, peer, correlation_id);
+    let encoder_for = |key, min_version| RequestEncoder::new(key, min_version, sender, peer, correlation_id);
     match request {
         Request::Vote(vote) => {
-            let first = if vote.is_pre_vote { PRE_VOTE_VERSION } else { 0 };
-            encoder_for(ApiKey::Vote, first)?.encode(&vote::request(vote, cluster_id))
+            let min_version = if vote.is_pre_vote { PRE_VOTE_VERSION } else { 0 };
+            encoder_for(ApiKey::Vote, min_version)?.encode(&vote::request(vote, cluster_id))
         }
         Request::BeginQuorumEpoch(begin) => {
             let message = begin_quorum_epoch::request(begin, cluster_id);
@@ -130,8 +130,8 @@ impl<'a> RequestEncoder<'a> {
         Ok((preamble, bytes.freeze()))
     }
 
-    /// Encodes the header into a buffer with capacity for `body` more bytes.
-    fn header(&self, body: usize) -> Result<(Preamble, BytesMut), WireError> {
+    /// Encodes the header into a buffer with capacity for `body_size` more bytes.
+    fn header(&self, body_size: usize) -> Result<(Preamble, BytesMut), WireError> {
         let Self { key, version, sender, correlation_id } = *self;
         let (api_key, malformed) = (key as i16, |error| self.malformed(&error));
         let header = RequestHeader::default()
@@ -141,7 +141,7 @@ impl<'a> RequestEncoder<'a> {
             .with_client_id(Some(str_bytes(sender.client_id)));
         let header_version = key.request_header_version(version);
         let size = header.compute_size(header_version).map_err(malformed)?;
-        let mut bytes = BytesMut::with_capacity(size + body);
+        let mut bytes = BytesMut::with_capacity(size + body_size);
         header.encode(&mut bytes, header_version).map_err(malformed)?;
         Ok((Preamble { api_key, api_version: version, correlation_id }, bytes))
     }

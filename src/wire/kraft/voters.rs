@@ -6,7 +6,7 @@ use crate::kraft::message::{Acknowledge, AddVoter, RemoveVoter, UpdateVoter};
 use crate::kraft::voters::{BlankListenerName, Endpoints, ListenerName, ReplicaKey};
 use crate::kraft::{ChangeError, CurrentLeader};
 use crate::wire::fields::AckWhenCommittedField;
-use crate::wire::{Preamble, WireError, decode_request, guard, str_bytes};
+use crate::wire::{Preamble, WireError, decode_request, validation, str_bytes};
 use alloc::string::ToString;
 use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
@@ -211,10 +211,10 @@ pub fn encode_add_voter(
     version: i16,
     out: &mut BytesMut,
 ) -> Result<(), WireError> {
-    let mut fields = request.clone();
-    fields.unknown_tagged_fields.clear();
-    let fields = fields.with_ack_when_committed(acknowledge == Acknowledge::Committed);
-    guard::encode_request(ApiKey::AddRaftVoter as i16, version, out, |out, version| {
-        fields.encode(out, version)
+    let mut body = request.clone();
+    body.unknown_tagged_fields.clear();
+    let body = body.with_ack_when_committed(acknowledge == Acknowledge::Committed);
+    validation::encode_request(ApiKey::AddRaftVoter as i16, version, out, |out, version| {
+        body.encode(out, version)
     })
 }

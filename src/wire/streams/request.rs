@@ -15,7 +15,7 @@ use crate::group::streams::{StreamsGroupError, StreamsHeartbeat, TaskOffset, Top
 use crate::group_record::{Endpoint, StreamsTopology};
 use crate::wire::encode::malformed;
 use crate::wire::group::GroupClient;
-use crate::wire::{Preamble, WireError, guard};
+use crate::wire::{Preamble, WireError, validation};
 
 /// The version of the request header of every flexible message.
 const HEADER_VERSION: i16 = 2;
@@ -209,7 +209,7 @@ pub fn decode_request(request: Bytes) -> Result<(RequestHeader, StreamsRequest),
             Flexible::read(reader).map(StreamsRequest::TopologyDescriptionUpdate)
         }
     };
-    guard::check_streams_request(&request, api_key, version)?.decode(
+    validation::check_streams_request(&request, api_key, version)?.decode(
         &request,
         |bytes, _| RequestHeader::decode(bytes, HEADER_VERSION),
         |bytes, _| read(&mut Reader::new(bytes.chunk())).map_err(|error| format!("{error:?}")),

@@ -119,9 +119,9 @@ impl<W> AdmissionBatch<W> {
             }
             let key = (&*it.transactional_id, it.partition.topic.as_str(), it.partition.partition);
             let code = results.as_ref().map_or_else(Some, |all| all.get(&key))?;
-            let is_decided = (producer, verify_only) == (it.producer, it.verify_only)
+            let has_result = (producer, verify_only) == (it.producer, it.verify_only)
                 && *code != ErrorCode::OperationNotAttempted;
-            is_decided.then_some(*code)
+            has_result.then_some(*code)
         };
         let codes =
             self.admissions.iter().map(|(it, _)| code(it).unwrap_or(ErrorCode::NetworkException));

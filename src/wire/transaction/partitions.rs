@@ -226,11 +226,11 @@ impl AddPartitionsReply {
         index: usize,
         results: impl IntoIterator<Item = Result<(), ErrorCode>>,
     ) {
-        let Some((answer, has_results @ false)) = self.results.get_mut(index) else { return };
+        let Some((transaction, has_results @ false)) = self.results.get_mut(index) else { return };
         *has_results = true;
         self.missing -= 1;
         let partitions =
-            { answer.topic_results.iter_mut() }.flat_map(|topic| &mut topic.results_by_partition);
+            { transaction.topic_results.iter_mut() }.flat_map(|topic| &mut topic.results_by_partition);
         for (partition, result) in partitions.zip(results) {
             let error = result.err().unwrap_or(ErrorCode::None);
             partition.partition_error_code =
@@ -274,8 +274,8 @@ pub fn add_partitions_request<'a>(
         let index = *indexes.entry(add.transactional_id).or_insert(merged.len());
         match merged.get_mut(index) {
             None => merged.push((add, verify_only, add.partitions.to_vec())),
-            Some((existing, verifies, topics))
-                if existing.producer == add.producer && *verifies == verify_only =>
+            Some((existing, existing_verify_only, topics))
+                if existing.producer == add.producer && *existing_verify_only == verify_only =>
             {
                 topics.extend(add.partitions);
             }

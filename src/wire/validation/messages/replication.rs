@@ -1,12 +1,12 @@
 //! Replication of data partitions.
 
-use crate::wire::guard::schema::FieldKind::{Array, String, Struct};
-use crate::wire::guard::schema::{
+use crate::wire::validation::schema::FieldKind::{Array, String, Struct};
+use crate::wire::validation::schema::{
     Field, INT8, INT16, INT32, INT64, Message, UUID, request, response,
 };
 use kafka_protocol::messages::{AlterPartitionRequest, OffsetForLeaderEpochRequest};
 
-pub(in crate::wire::guard) const OFFSET_FOR_LEADER_EPOCH: Message = Message {
+pub(in crate::wire::validation) const OFFSET_FOR_LEADER_EPOCH: Message = Message {
     flexible_from: 4,
     fields: &[
         Field::new("replica_id", INT32).since(3),
@@ -28,7 +28,7 @@ pub(in crate::wire::guard) const OFFSET_FOR_LEADER_EPOCH: Message = Message {
     ..request::<OffsetForLeaderEpochRequest>()
 };
 
-pub(in crate::wire::guard) const ALTER_PARTITION: Message = Message {
+pub(in crate::wire::validation) const ALTER_PARTITION: Message = Message {
     fields: &[
         Field::new("broker_id", INT32),
         Field::new("broker_epoch", INT64),
@@ -36,14 +36,14 @@ pub(in crate::wire::guard) const ALTER_PARTITION: Message = Message {
             "topics",
             Array(&Struct(&[
                 Field::new("topic_id", UUID),
-                Field::new("partitions", Array(&Struct(PROPOSAL))),
+                Field::new("partitions", Array(&Struct(ISR_PROPOSAL))),
             ])),
         ),
     ],
     ..request::<AlterPartitionRequest>()
 };
 
-const PROPOSAL: &[Field] = &[
+const ISR_PROPOSAL: &[Field] = &[
     Field::new("partition_index", INT32),
     Field::new("leader_epoch", INT32),
     Field::new("new_isr", Array(&INT32)).until(2),
@@ -56,7 +56,7 @@ const PROPOSAL: &[Field] = &[
     Field::new("partition_epoch", INT32),
 ];
 
-pub(in crate::wire::guard) const ALTER_PARTITION_RESPONSE: Message = Message {
+pub(in crate::wire::validation) const ALTER_PARTITION_RESPONSE: Message = Message {
     fields: &[
         Field::new("throttle_time_ms", INT32),
         Field::new("error_code", INT16),

@@ -1,8 +1,8 @@
 //! The schemas of the APIs for cluster metadata, topics, ACLs, features and log directories.
 
 use crate::wire::fields::{CLUSTER_ID, IS_CORDONED, NODE_ID};
-use crate::wire::guard::schema::FieldKind::{self, Array, String, Struct};
-use crate::wire::guard::schema::{
+use crate::wire::validation::schema::FieldKind::{self, Array, String, Struct};
+use crate::wire::validation::schema::{
     BOOLEAN, Field, INT8, INT16, INT32, INT64, Message, UUID, request, response,
 };
 use kafka_protocol::messages::{
@@ -11,7 +11,7 @@ use kafka_protocol::messages::{
     DescribeTopicPartitionsRequest, MetadataRequest, UpdateFeaturesRequest,
 };
 
-pub(in crate::wire::guard) const METADATA: Message = Message {
+pub(in crate::wire::validation) const METADATA: Message = Message {
     flexible_from: 9,
     fields: &[
         Field::new(
@@ -29,7 +29,7 @@ pub(in crate::wire::guard) const METADATA: Message = Message {
     ..request::<MetadataRequest>()
 };
 
-pub(in crate::wire::guard) const API_VERSIONS: Message = Message {
+pub(in crate::wire::validation) const API_VERSIONS: Message = Message {
     last_version: 5,
     flexible_from: 3,
     fields: &[
@@ -41,7 +41,7 @@ pub(in crate::wire::guard) const API_VERSIONS: Message = Message {
     ..request::<ApiVersionsRequest>()
 };
 
-pub(in crate::wire::guard) const API_VERSIONS_RESPONSE: Message = Message {
+pub(in crate::wire::validation) const API_VERSIONS_RESPONSE: Message = Message {
     last_version: 5,
     flexible_from: 3,
     fields: &[
@@ -81,7 +81,7 @@ pub(in crate::wire::guard) const API_VERSIONS_RESPONSE: Message = Message {
     ..response::<ApiVersionsRequest>()
 };
 
-pub(in crate::wire::guard) const CREATE_TOPICS: Message = Message {
+pub(in crate::wire::validation) const CREATE_TOPICS: Message = Message {
     flexible_from: 5,
     fields: &[
         Field::new(
@@ -112,7 +112,7 @@ pub(in crate::wire::guard) const CREATE_TOPICS: Message = Message {
     ..request::<CreateTopicsRequest>()
 };
 
-pub(in crate::wire::guard) const DELETE_TOPICS: Message = Message {
+pub(in crate::wire::validation) const DELETE_TOPICS: Message = Message {
     flexible_from: 4,
     fields: &[
         Field::new(
@@ -126,7 +126,7 @@ pub(in crate::wire::guard) const DELETE_TOPICS: Message = Message {
     ..request::<DeleteTopicsRequest>()
 };
 
-pub(in crate::wire::guard) const DESCRIBE_ACLS: Message = Message {
+pub(in crate::wire::validation) const DESCRIBE_ACLS: Message = Message {
     flexible_from: 2,
     fields: &[
         Field::new("resource_type_filter", INT8),
@@ -140,7 +140,7 @@ pub(in crate::wire::guard) const DESCRIBE_ACLS: Message = Message {
     ..request::<DescribeAclsRequest>()
 };
 
-pub(in crate::wire::guard) const CREATE_PARTITIONS: Message = Message {
+pub(in crate::wire::validation) const CREATE_PARTITIONS: Message = Message {
     flexible_from: 2,
     fields: &[
         Field::new(
@@ -161,7 +161,7 @@ pub(in crate::wire::guard) const CREATE_PARTITIONS: Message = Message {
     ..request::<CreatePartitionsRequest>()
 };
 
-pub(in crate::wire::guard) const UPDATE_FEATURES: Message = Message {
+pub(in crate::wire::validation) const UPDATE_FEATURES: Message = Message {
     fields: &[
         Field::new("timeout_ms", INT32),
         Field::new(
@@ -178,7 +178,7 @@ pub(in crate::wire::guard) const UPDATE_FEATURES: Message = Message {
     ..request::<UpdateFeaturesRequest>()
 };
 
-pub(in crate::wire::guard) const DESCRIBE_CLUSTER: Message = Message {
+pub(in crate::wire::validation) const DESCRIBE_CLUSTER: Message = Message {
     fields: &[
         Field::new("include_cluster_authorized_operations", BOOLEAN),
         Field::new("endpoint_type", INT8).since(1),
@@ -187,7 +187,7 @@ pub(in crate::wire::guard) const DESCRIBE_CLUSTER: Message = Message {
     ..request::<DescribeClusterRequest>()
 };
 
-pub(in crate::wire::guard) const DESCRIBE_TOPIC_PARTITIONS: Message = Message {
+pub(in crate::wire::validation) const DESCRIBE_TOPIC_PARTITIONS: Message = Message {
     fields: &[
         Field::new("topics", Array(&Struct(&[Field::new("name", String)]))),
         Field::new("response_partition_limit", INT32),
@@ -202,7 +202,7 @@ pub(in crate::wire::guard) const DESCRIBE_TOPIC_PARTITIONS: Message = Message {
     ..request::<DescribeTopicPartitionsRequest>()
 };
 
-pub(in crate::wire::guard) const DESCRIBE_LOG_DIRS: Message = Message {
+pub(in crate::wire::validation) const DESCRIBE_LOG_DIRS: Message = Message {
     last_version: 5,
     flexible_from: 2,
     fields: &[Field::new(
@@ -213,7 +213,7 @@ pub(in crate::wire::guard) const DESCRIBE_LOG_DIRS: Message = Message {
     ..request::<DescribeLogDirsRequest>()
 };
 
-pub(in crate::wire::guard) const DESCRIBE_LOG_DIRS_RESPONSE: Message = Message {
+pub(in crate::wire::validation) const DESCRIBE_LOG_DIRS_RESPONSE: Message = Message {
     last_version: 5,
     flexible_from: 2,
     fields: &[

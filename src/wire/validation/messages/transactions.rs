@@ -1,8 +1,8 @@
 //! Producer ids and transactions.
 
 use crate::wire::fields::TRANSACTION_VERSION;
-use crate::wire::guard::schema::FieldKind::{Array, String, Struct};
-use crate::wire::guard::schema::{
+use crate::wire::validation::schema::FieldKind::{Array, String, Struct};
+use crate::wire::validation::schema::{
     BOOLEAN, Field, FieldKind, INT8, INT16, INT32, INT64, Message, request, response,
 };
 use kafka_protocol::messages::{
@@ -11,7 +11,7 @@ use kafka_protocol::messages::{
     ListTransactionsRequest, WriteTxnMarkersRequest,
 };
 
-pub(in crate::wire::guard) const INIT_PRODUCER_ID: Message = Message {
+pub(in crate::wire::validation) const INIT_PRODUCER_ID: Message = Message {
     flexible_from: 2,
     fields: &[
         Field::new("transactional_id", String).nullable(),
@@ -22,7 +22,7 @@ pub(in crate::wire::guard) const INIT_PRODUCER_ID: Message = Message {
     ..request::<InitProducerIdRequest>()
 };
 
-pub(in crate::wire::guard) const ADD_PARTITIONS_TO_TXN: Message = Message {
+pub(in crate::wire::validation) const ADD_PARTITIONS_TO_TXN: Message = Message {
     flexible_from: 3,
     fields: &[
         Field::new(
@@ -66,7 +66,7 @@ const TOPIC_RESULTS: FieldKind = Array(&Struct(&[
     ),
 ]));
 
-pub(in crate::wire::guard) const ADD_PARTITIONS_TO_TXN_RESPONSE: Message = Message {
+pub(in crate::wire::validation) const ADD_PARTITIONS_TO_TXN_RESPONSE: Message = Message {
     flexible_from: 3,
     fields: &[
         Field::new("throttle_time_ms", INT32),
@@ -84,7 +84,7 @@ pub(in crate::wire::guard) const ADD_PARTITIONS_TO_TXN_RESPONSE: Message = Messa
     ..response::<AddPartitionsToTxnRequest>()
 };
 
-pub(in crate::wire::guard) const ADD_OFFSETS_TO_TXN: Message = Message {
+pub(in crate::wire::validation) const ADD_OFFSETS_TO_TXN: Message = Message {
     flexible_from: 3,
     fields: &[
         Field::new("transactional_id", String),
@@ -95,7 +95,7 @@ pub(in crate::wire::guard) const ADD_OFFSETS_TO_TXN: Message = Message {
     ..request::<AddOffsetsToTxnRequest>()
 };
 
-pub(in crate::wire::guard) const END_TXN: Message = Message {
+pub(in crate::wire::validation) const END_TXN: Message = Message {
     flexible_from: 3,
     fields: &[
         Field::new("transactional_id", String),
@@ -106,7 +106,7 @@ pub(in crate::wire::guard) const END_TXN: Message = Message {
     ..request::<EndTxnRequest>()
 };
 
-pub(in crate::wire::guard) const WRITE_TXN_MARKERS: Message = Message {
+pub(in crate::wire::validation) const WRITE_TXN_MARKERS: Message = Message {
     last_version: 2,
     fields: &[Field::new(
         "markers",
@@ -128,7 +128,7 @@ pub(in crate::wire::guard) const WRITE_TXN_MARKERS: Message = Message {
     ..request::<WriteTxnMarkersRequest>()
 };
 
-pub(in crate::wire::guard) const WRITE_TXN_MARKERS_RESPONSE: Message = Message {
+pub(in crate::wire::validation) const WRITE_TXN_MARKERS_RESPONSE: Message = Message {
     last_version: 2,
     fields: &[Field::new(
         "markers",
@@ -152,7 +152,7 @@ pub(in crate::wire::guard) const WRITE_TXN_MARKERS_RESPONSE: Message = Message {
     ..response::<WriteTxnMarkersRequest>()
 };
 
-pub(in crate::wire::guard) const DESCRIBE_PRODUCERS: Message = Message {
+pub(in crate::wire::validation) const DESCRIBE_PRODUCERS: Message = Message {
     fields: &[Field::new(
         "topics",
         Array(&Struct(&[
@@ -163,12 +163,12 @@ pub(in crate::wire::guard) const DESCRIBE_PRODUCERS: Message = Message {
     ..request::<DescribeProducersRequest>()
 };
 
-pub(in crate::wire::guard) const DESCRIBE_TRANSACTIONS: Message = Message {
+pub(in crate::wire::validation) const DESCRIBE_TRANSACTIONS: Message = Message {
     fields: &[Field::new("transactional_ids", Array(&String))],
     ..request::<DescribeTransactionsRequest>()
 };
 
-pub(in crate::wire::guard) const LIST_TRANSACTIONS: Message = Message {
+pub(in crate::wire::validation) const LIST_TRANSACTIONS: Message = Message {
     fields: &[
         Field::new("state_filters", Array(&String)),
         Field::new("producer_id_filters", Array(&INT64)),
@@ -178,12 +178,12 @@ pub(in crate::wire::guard) const LIST_TRANSACTIONS: Message = Message {
     ..request::<ListTransactionsRequest>()
 };
 
-pub(in crate::wire::guard) const ALLOCATE_PRODUCER_IDS: Message = Message {
+pub(in crate::wire::validation) const ALLOCATE_PRODUCER_IDS: Message = Message {
     fields: &[Field::new("broker_id", INT32), Field::new("broker_epoch", INT64)],
     ..request::<AllocateProducerIdsRequest>()
 };
 
-pub(in crate::wire::guard) const ALLOCATE_PRODUCER_IDS_RESPONSE: Message = Message {
+pub(in crate::wire::validation) const ALLOCATE_PRODUCER_IDS_RESPONSE: Message = Message {
     fields: &[
         Field::new("throttle_time_ms", INT32),
         Field::new("error_code", INT16),

@@ -15,7 +15,7 @@ use kafka_protocol::messages::ApiKey;
 const FIXED_ALLOWANCE: u64 = 16 * 1024;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Side {
+enum Direction {
     Request,
     Response,
 }
@@ -54,7 +54,7 @@ fn array_count_in(kind: &FieldKind) -> usize {
 
 impl MessageBuilder {
     fn message(
-        side: Side,
+        direction: Direction,
         message: &'static Message,
         version: i16,
         target: Option<(usize, Fill)>,
@@ -66,7 +66,7 @@ impl MessageBuilder {
             next_array: 0,
             target,
         };
-        if side == Side::Request {
+        if direction == Direction::Request {
             builder.bytes.extend(message.api_key.to_be_bytes());
             builder.bytes.extend(version.to_be_bytes());
             builder.bytes.extend([0, 0, 0, 7, 0xff, 0xff]);
@@ -74,9 +74,9 @@ impl MessageBuilder {
             builder.bytes.extend([0, 0, 0, 7]);
         }
         let key = ApiKey::try_from(message.api_key).unwrap();
-        let has_tags = match side {
-            Side::Request => key.request_header_version(version) == 2,
-            Side::Response => key.response_header_version(version) == 1,
+        let has_tags = match direction {
+            Direction::Request => key.request_header_version(version) == 2,
+            Direction::Response => key.response_header_version(version) == 1,
         };
         builder.bytes.extend(has_tags.then_some(0));
         builder.structure(message.fields);
@@ -185,28 +185,28 @@ impl MessageBuilder {
 }
 
 /// Calls `call` with each message, at each version.
-fn for_each_message(mut call: impl FnMut(Side, &'static Message, i16)) {
-    for (side, messages) in [(Side::Request, REQUESTS), (Side::Response, RESPONSES)] {
+fn for_each_message(mut call: impl FnMut(Direction, &'static Message, i16)) {
+    for (direction, messages) in [(Direction::Request, REQUESTS), (Direction::Response, RESPONSES)] {
         for message in messages {
             for version in message.versions() {
-                call(side, message, version);
+                call(direction, message, version);
             }
         }
     }
 }
 
-fn decode(side: Side, bytes: Vec<u8>, message: &Message, version: i16) -> Result<(), WireError> {
+fn decode(direction: Direction, bytes: Vec<u8>, message: &Message, version: i16) -> Result<(), WireError> {
     let bytes = Bytes::from(bytes);
-    match side {
-        Side::Request => decode_request(bytes).map(drop),
-        Side::Response => decode_response(bytes, message.api_key, version).map(drop),
+    match direction {
+        Direction::Request => decode_request(bytes).map(drop),
+        Direction::Response => decode_response(bytes, message.api_key, version).map(drop),
     }
 }
 
-fn check(side: Side, bytes: &[u8], message: &Message, version: i16) -> Result<(), WireError> {
-    match side {
-        Side::Request => check_request(bytes, message.api_key, version).map(drop),
-        Side::Response => check_response(bytes, message.api_key, version).map(drop),
+fn check(direction: Direction, bytes: &[u8], message: &Message, version: i16) -> Result<(), WireError> {
+    match direction {
+        Direction::Request => check_request(bytes, message.api_key, version).map(drop),
+        Direction::Response => check_response(bytes, message.api_key, version).map(drop),
     }
 }
 
@@ -217,20 +217,20 @@ fn schemas_are_sorted_by_api_key() {
 }
 
 #[test]
-fn the_smallest_elements_decode_within_the_bound() {
+fn minimal_elements_decode_within_the_amplification_bound() {
     let mut arrays_filled = 0;
     let mut worst = 0;
-    for_each_message(|side, message, version| {
+    for_each_message(|direction, message, version| {
         for index in 0..array_count(message.fields) {
             let fill = Some((index, Fill::Elements(2_000)));
-            let bytes = MessageBuilder::message(side, message, version, fill);
+            let bytes = MessageBuilder::message(direction, message, version, fill);
             let length = u64::try_from(bytes.len()).unwrap();
             if length < 2_000 {
                 continue; // this version lacks the array
             }
             let mut decoded = Ok(());
             let memory =
-                allocation_counter::measure(|| decoded = decode(side, bytes, message, version));
+                allocation_counter::measure(|| decoded = decode(direction, bytes, message, version));
             let context = format!("{} v{version} array {index}", message.api_key);
             decoded.unwrap_or_else(|error| panic!("{context}: {error}"));
             let bound = length * u64::try_from(MAX_AMPLIFICATION).unwrap() + FIXED_ALLOWANCE;
@@ -245,47 +245,47 @@ fn the_smallest_elements_decode_within_the_bound() {
 
 #[test]
 fn oversized_counts_are_rejected_without_allocating() {
-    for_each_message(|side, message, version| {
+    for_each_message(|direction, message, version| {
         for index in 0..array_count(message.fields) {
             let one_element =
-                MessageBuilder::message(side, message, version, Some((index, Fill::Elements(1))));
+                MessageBuilder::message(direction, message, version, Some((index, Fill::Elements(1))));
             let empty =
-                MessageBuilder::message(side, message, version, Some((index, Fill::Elements(0))));
+                MessageBuilder::message(direction, message, version, Some((index, Fill::Elements(0))));
             if one_element == empty {
                 continue; // this version lacks the array
             }
             // The smallest count whose elements would not fit into the whole message.
             let element = one_element.len() - empty.len();
             let too_many = u32::try_from(empty.len() / element + 1).unwrap();
-            for claim in [too_many, 1 << 20, i32::MAX.cast_unsigned()] {
-                let fill = Some((index, Fill::DeclaredCount(claim)));
-                let bytes = Bytes::from(MessageBuilder::message(side, message, version, fill));
+            for declared in [too_many, 1 << 20, i32::MAX.cast_unsigned()] {
+                let fill = Some((index, Fill::DeclaredCount(declared)));
+                let bytes = Bytes::from(MessageBuilder::message(direction, message, version, fill));
                 let mut result = Ok(());
                 let memory = allocation_counter::measure(|| {
-                    result = check(side, &bytes, message, version);
+                    result = check(direction, &bytes, message, version);
                 });
                 let context = format!("{} v{version} array {index}", message.api_key);
                 assert!(
-                    matches!(result, Err(WireError::CountTooLarge { count, .. }) if count == claim),
+                    matches!(result, Err(WireError::CountTooLarge { count, .. }) if count == declared),
                     "{context}: {result:?}"
                 );
                 assert_eq!(memory.count_total, 0, "{context}");
-                assert_eq!(decode(side, bytes.to_vec(), message, version), result, "{context}");
+                assert_eq!(decode(direction, bytes.to_vec(), message, version), result, "{context}");
             }
         }
     });
 }
 
 #[test]
-fn unknown_tagged_fields_decode_within_the_bound() {
-    for_each_message(|side, message, version| {
+fn unknown_tagged_fields_decode_within_the_amplification_bound() {
+    for_each_message(|direction, message, version| {
         for index in 0..array_count(message.fields) {
             let fill = Some((index, Fill::Tagged(2_000)));
-            let bytes = MessageBuilder::message(side, message, version, fill);
+            let bytes = MessageBuilder::message(direction, message, version, fill);
             let bound = bytes.len() * MAX_AMPLIFICATION + usize::try_from(FIXED_ALLOWANCE).unwrap();
             let mut decoded = Ok(());
             let memory =
-                allocation_counter::measure(|| decoded = decode(side, bytes, message, version));
+                allocation_counter::measure(|| decoded = decode(direction, bytes, message, version));
             let context = format!("{} v{version} array {index}", message.api_key);
             assert_eq!(decoded, Ok(()), "{context}");
             assert!(memory.bytes_max <= u64::try_from(bound).unwrap(), "{context}: {memory:?}");
@@ -294,14 +294,14 @@ fn unknown_tagged_fields_decode_within_the_bound() {
 }
 
 #[test]
-fn a_section_has_ten_thousand_tagged_fields_at_most() {
-    for_each_message(|side, message, version| {
+fn more_than_ten_thousand_tagged_fields_in_a_section_are_rejected() {
+    for_each_message(|direction, message, version| {
         if !message.is_flexible(version) {
             return;
         }
         // The section of tagged fields of the body comes last.
         let tags = |count: u16| {
-            let mut bytes = MessageBuilder::message(side, message, version, None);
+            let mut bytes = MessageBuilder::message(direction, message, version, None);
             assert_eq!(bytes.pop(), Some(0));
             let varint =
                 |value: u16| [value & 0x7f | 0x80, value >> 7].map(|byte| byte.to_le_bytes()[0]);
@@ -315,10 +315,10 @@ fn a_section_has_ten_thousand_tagged_fields_at_most() {
         let many = tags(10_000);
         let bound = many.len() * MAX_AMPLIFICATION + usize::try_from(FIXED_ALLOWANCE).unwrap();
         let mut decoded = Ok(());
-        let memory = allocation_counter::measure(|| decoded = decode(side, many, message, version));
+        let memory = allocation_counter::measure(|| decoded = decode(direction, many, message, version));
         assert_eq!(decoded, Ok(()));
         assert!(memory.bytes_max <= u64::try_from(bound).unwrap(), "{memory:?}");
-        let result = decode(side, tags(10_001), message, version);
+        let result = decode(direction, tags(10_001), message, version);
         assert!(
             matches!(result, Err(WireError::TooManyUnknownTags { limit: 10_000, .. })),
             "{result:?}"
@@ -328,10 +328,10 @@ fn a_section_has_ten_thousand_tagged_fields_at_most() {
 
 #[test]
 fn validation_allocates_nothing() {
-    for_each_message(|side, message, version| {
-        let bytes = MessageBuilder::message(side, message, version, Some((0, Fill::Elements(100))));
+    for_each_message(|direction, message, version| {
+        let bytes = MessageBuilder::message(direction, message, version, Some((0, Fill::Elements(100))));
         let memory = allocation_counter::measure(|| {
-            check(side, &bytes, message, version).unwrap();
+            check(direction, &bytes, message, version).unwrap();
         });
         assert_eq!(memory.count_total, 0);
     });

@@ -1,7 +1,7 @@
 //! The controller's responses to a broker.
 
-use crate::wire::guard::schema::FieldKind::{Array, Bytes, String, Struct};
-use crate::wire::guard::schema::{
+use crate::wire::validation::schema::FieldKind::{Array, Bytes, String, Struct};
+use crate::wire::validation::schema::{
     BOOLEAN, Field, INT8, INT16, INT32, INT64, Message, UUID, response,
 };
 use kafka_protocol::messages::{
@@ -13,7 +13,7 @@ const THROTTLE: Field = Field::new("throttle_time_ms", INT32);
 const ERROR: Field = Field::new("error_code", INT16);
 
 /// The responses that only `wire::cluster` decodes, sorted by API key.
-pub(in crate::wire::guard) const RESPONSES: &[Message] = &[
+pub(in crate::wire::validation) const RESPONSES: &[Message] = &[
     Message {
         flexible_from: 5,
         fields: &[

@@ -1,15 +1,15 @@
 //! The offsets that groups commit.
 
 use crate::wire::fields::TOPIC_ID;
-use crate::wire::guard::schema::FieldKind::{Array, String, Struct};
-use crate::wire::guard::schema::{
+use crate::wire::validation::schema::FieldKind::{Array, String, Struct};
+use crate::wire::validation::schema::{
     BOOLEAN, Field, INT16, INT32, INT64, Message, NEVER, UUID, request, response,
 };
 use kafka_protocol::messages::{
     OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest, TxnOffsetCommitRequest,
 };
 
-pub(in crate::wire::guard) const OFFSET_COMMIT: Message = Message {
+pub(in crate::wire::validation) const OFFSET_COMMIT: Message = Message {
     last_version: 10,
     flexible_from: 8,
     fields: &[
@@ -38,7 +38,7 @@ pub(in crate::wire::guard) const OFFSET_COMMIT: Message = Message {
     ..request::<OffsetCommitRequest>()
 };
 
-pub(in crate::wire::guard) const OFFSET_FETCH: Message = Message {
+pub(in crate::wire::validation) const OFFSET_FETCH: Message = Message {
     last_version: 10,
     flexible_from: 6,
     fields: &[
@@ -75,7 +75,7 @@ pub(in crate::wire::guard) const OFFSET_FETCH: Message = Message {
     ..request::<OffsetFetchRequest>()
 };
 
-pub(in crate::wire::guard) const OFFSET_DELETE: Message = Message {
+pub(in crate::wire::validation) const OFFSET_DELETE: Message = Message {
     flexible_from: NEVER,
     fields: &[
         Field::new("group_id", String),
@@ -90,7 +90,7 @@ pub(in crate::wire::guard) const OFFSET_DELETE: Message = Message {
     ..request::<OffsetDeleteRequest>()
 };
 
-pub(in crate::wire::guard) const TXN_OFFSET_COMMIT: Message = Message {
+pub(in crate::wire::validation) const TXN_OFFSET_COMMIT: Message = Message {
     last_version: 6,
     flexible_from: 3,
     fields: &[
@@ -121,7 +121,7 @@ pub(in crate::wire::guard) const TXN_OFFSET_COMMIT: Message = Message {
     ..request::<TxnOffsetCommitRequest>()
 };
 
-pub(in crate::wire::guard) const TXN_OFFSET_COMMIT_RESPONSE: Message = Message {
+pub(in crate::wire::validation) const TXN_OFFSET_COMMIT_RESPONSE: Message = Message {
     last_version: 6,
     flexible_from: 3,
     fields: &[

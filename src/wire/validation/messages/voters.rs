@@ -1,15 +1,15 @@
 //! `DescribeQuorum`, and the voter changes of the metadata quorum.
 
 use crate::wire::fields::ACK_WHEN_COMMITTED;
-use crate::wire::guard::schema::FieldKind::{Array, String, Struct};
-use crate::wire::guard::schema::{
+use crate::wire::validation::schema::FieldKind::{Array, String, Struct};
+use crate::wire::validation::schema::{
     BOOLEAN, Field, INT16, INT32, Message, UINT16, UUID, request, response,
 };
 use kafka_protocol::messages::{
     AddRaftVoterRequest, DescribeQuorumRequest, RemoveRaftVoterRequest, UpdateRaftVoterRequest,
 };
 
-pub(in crate::wire::guard) const DESCRIBE_QUORUM: Message = Message {
+pub(in crate::wire::validation) const DESCRIBE_QUORUM: Message = Message {
     fields: &[Field::new(
         "topics",
         Array(&Struct(&[
@@ -35,7 +35,7 @@ const VOTER_CHANGE_RESPONSE: &[Field] = &[
     Field::new("error_message", String).nullable(),
 ];
 
-pub(in crate::wire::guard) const ADD_RAFT_VOTER: Message = Message {
+pub(in crate::wire::validation) const ADD_RAFT_VOTER: Message = Message {
     last_version: 1,
     fields: &[
         Field::new("cluster_id", String).nullable(),
@@ -48,10 +48,10 @@ pub(in crate::wire::guard) const ADD_RAFT_VOTER: Message = Message {
     ..request::<AddRaftVoterRequest>()
 };
 
-pub(in crate::wire::guard) const ADD_RAFT_VOTER_RESPONSE: Message =
+pub(in crate::wire::validation) const ADD_RAFT_VOTER_RESPONSE: Message =
     Message { last_version: 1, fields: VOTER_CHANGE_RESPONSE, ..response::<AddRaftVoterRequest>() };
 
-pub(in crate::wire::guard) const REMOVE_RAFT_VOTER: Message = Message {
+pub(in crate::wire::validation) const REMOVE_RAFT_VOTER: Message = Message {
     fields: &[
         Field::new("cluster_id", String).nullable(),
         Field::new("voter_id", INT32),
@@ -60,10 +60,10 @@ pub(in crate::wire::guard) const REMOVE_RAFT_VOTER: Message = Message {
     ..request::<RemoveRaftVoterRequest>()
 };
 
-pub(in crate::wire::guard) const REMOVE_RAFT_VOTER_RESPONSE: Message =
+pub(in crate::wire::validation) const REMOVE_RAFT_VOTER_RESPONSE: Message =
     Message { fields: VOTER_CHANGE_RESPONSE, ..response::<RemoveRaftVoterRequest>() };
 
-pub(in crate::wire::guard) const UPDATE_RAFT_VOTER: Message = Message {
+pub(in crate::wire::validation) const UPDATE_RAFT_VOTER: Message = Message {
     fields: &[
         Field::new("cluster_id", String).nullable(),
         Field::new("current_leader_epoch", INT32),
@@ -81,7 +81,7 @@ pub(in crate::wire::guard) const UPDATE_RAFT_VOTER: Message = Message {
     ..request::<UpdateRaftVoterRequest>()
 };
 
-pub(in crate::wire::guard) const UPDATE_RAFT_VOTER_RESPONSE: Message = Message {
+pub(in crate::wire::validation) const UPDATE_RAFT_VOTER_RESPONSE: Message = Message {
     fields: &[
         Field::new("throttle_time_ms", INT32),
         Field::new("error_code", INT16),

@@ -1,8 +1,8 @@
 //! Groups and their members.
 
 use crate::wire::fields::ERROR_MESSAGE;
-use crate::wire::guard::schema::FieldKind::{Array, Bytes, String, Struct};
-use crate::wire::guard::schema::{
+use crate::wire::validation::schema::FieldKind::{Array, Bytes, String, Struct};
+use crate::wire::validation::schema::{
     BOOLEAN, Field, INT8, INT16, INT32, Message, UUID, request, response,
 };
 use kafka_protocol::messages::{
@@ -11,7 +11,7 @@ use kafka_protocol::messages::{
     LeaveGroupRequest, ListGroupsRequest, SyncGroupRequest,
 };
 
-pub(in crate::wire::guard) const FIND_COORDINATOR: Message = Message {
+pub(in crate::wire::validation) const FIND_COORDINATOR: Message = Message {
     flexible_from: 3,
     fields: &[
         Field::new("key", String).until(3),
@@ -21,7 +21,7 @@ pub(in crate::wire::guard) const FIND_COORDINATOR: Message = Message {
     ..request::<FindCoordinatorRequest>()
 };
 
-pub(in crate::wire::guard) const JOIN_GROUP: Message = Message {
+pub(in crate::wire::validation) const JOIN_GROUP: Message = Message {
     flexible_from: 6,
     fields: &[
         Field::new("group_id", String),
@@ -39,7 +39,7 @@ pub(in crate::wire::guard) const JOIN_GROUP: Message = Message {
     ..request::<JoinGroupRequest>()
 };
 
-pub(in crate::wire::guard) const HEARTBEAT: Message = Message {
+pub(in crate::wire::validation) const HEARTBEAT: Message = Message {
     flexible_from: 4,
     fields: &[
         Field::new("group_id", String),
@@ -50,7 +50,7 @@ pub(in crate::wire::guard) const HEARTBEAT: Message = Message {
     ..request::<HeartbeatRequest>()
 };
 
-pub(in crate::wire::guard) const LEAVE_GROUP: Message = Message {
+pub(in crate::wire::validation) const LEAVE_GROUP: Message = Message {
     flexible_from: 4,
     fields: &[
         Field::new("group_id", String),
@@ -68,7 +68,7 @@ pub(in crate::wire::guard) const LEAVE_GROUP: Message = Message {
     ..request::<LeaveGroupRequest>()
 };
 
-pub(in crate::wire::guard) const SYNC_GROUP: Message = Message {
+pub(in crate::wire::validation) const SYNC_GROUP: Message = Message {
     flexible_from: 4,
     fields: &[
         Field::new("group_id", String),
@@ -85,7 +85,7 @@ pub(in crate::wire::guard) const SYNC_GROUP: Message = Message {
     ..request::<SyncGroupRequest>()
 };
 
-pub(in crate::wire::guard) const DESCRIBE_GROUPS: Message = Message {
+pub(in crate::wire::validation) const DESCRIBE_GROUPS: Message = Message {
     flexible_from: 5,
     fields: &[
         Field::new("groups", Array(&String)),
@@ -94,7 +94,7 @@ pub(in crate::wire::guard) const DESCRIBE_GROUPS: Message = Message {
     ..request::<DescribeGroupsRequest>()
 };
 
-pub(in crate::wire::guard) const LIST_GROUPS: Message = Message {
+pub(in crate::wire::validation) const LIST_GROUPS: Message = Message {
     flexible_from: 3,
     fields: &[
         Field::new("states_filter", Array(&String)).since(4),
@@ -103,14 +103,14 @@ pub(in crate::wire::guard) const LIST_GROUPS: Message = Message {
     ..request::<ListGroupsRequest>()
 };
 
-pub(in crate::wire::guard) const DELETE_GROUPS: Message = Message {
+pub(in crate::wire::validation) const DELETE_GROUPS: Message = Message {
     last_version: 3,
     flexible_from: 2,
     fields: &[Field::new("groups_names", Array(&String))],
     ..request::<DeleteGroupsRequest>()
 };
 
-pub(in crate::wire::guard) const DELETE_GROUPS_RESPONSE: Message = Message {
+pub(in crate::wire::validation) const DELETE_GROUPS_RESPONSE: Message = Message {
     last_version: 3,
     flexible_from: 2,
     fields: &[
@@ -127,7 +127,7 @@ pub(in crate::wire::guard) const DELETE_GROUPS_RESPONSE: Message = Message {
     ..response::<DeleteGroupsRequest>()
 };
 
-pub(in crate::wire::guard) const CONSUMER_GROUP_HEARTBEAT: Message = Message {
+pub(in crate::wire::validation) const CONSUMER_GROUP_HEARTBEAT: Message = Message {
     fields: &[
         Field::new("group_id", String),
         Field::new("member_id", String),
@@ -150,7 +150,7 @@ pub(in crate::wire::guard) const CONSUMER_GROUP_HEARTBEAT: Message = Message {
     ..request::<ConsumerGroupHeartbeatRequest>()
 };
 
-pub(in crate::wire::guard) const CONSUMER_GROUP_DESCRIBE: Message = Message {
+pub(in crate::wire::validation) const CONSUMER_GROUP_DESCRIBE: Message = Message {
     fields: &[
         Field::new("group_ids", Array(&String)),
         Field::new("include_authorized_operations", BOOLEAN),

@@ -1,7 +1,7 @@
 //! The messages between replicas of the metadata quorum, other than `Fetch`.
 
-use crate::wire::guard::schema::FieldKind::{Array, Bytes, String, Struct};
-use crate::wire::guard::schema::{
+use crate::wire::validation::schema::FieldKind::{Array, Bytes, String, Struct};
+use crate::wire::validation::schema::{
     BOOLEAN, Field, INT16, INT32, INT64, Message, UINT16, UUID, request, response,
 };
 use kafka_protocol::messages::{
@@ -50,7 +50,7 @@ const EPOCH_RESPONSE: &[Field] = &[
     NODE_ENDPOINTS,
 ];
 
-pub(in crate::wire::guard) const VOTE: Message = Message {
+pub(in crate::wire::validation) const VOTE: Message = Message {
     fields: &[
         Field::new("cluster_id", String).nullable(),
         Field::new("voter_id", INT32).since(1),
@@ -77,7 +77,7 @@ pub(in crate::wire::guard) const VOTE: Message = Message {
     ..request::<VoteRequest>()
 };
 
-pub(in crate::wire::guard) const VOTE_RESPONSE: Message = Message {
+pub(in crate::wire::validation) const VOTE_RESPONSE: Message = Message {
     fields: &[
         Field::new("error_code", INT16),
         Field::new(
@@ -101,7 +101,7 @@ pub(in crate::wire::guard) const VOTE_RESPONSE: Message = Message {
     ..response::<VoteRequest>()
 };
 
-pub(in crate::wire::guard) const BEGIN_QUORUM_EPOCH: Message = Message {
+pub(in crate::wire::validation) const BEGIN_QUORUM_EPOCH: Message = Message {
     flexible_from: 1,
     fields: &[
         Field::new("cluster_id", String).nullable(),
@@ -126,10 +126,10 @@ pub(in crate::wire::guard) const BEGIN_QUORUM_EPOCH: Message = Message {
     ..request::<BeginQuorumEpochRequest>()
 };
 
-pub(in crate::wire::guard) const BEGIN_QUORUM_EPOCH_RESPONSE: Message =
+pub(in crate::wire::validation) const BEGIN_QUORUM_EPOCH_RESPONSE: Message =
     Message { flexible_from: 1, fields: EPOCH_RESPONSE, ..response::<BeginQuorumEpochRequest>() };
 
-pub(in crate::wire::guard) const END_QUORUM_EPOCH: Message = Message {
+pub(in crate::wire::validation) const END_QUORUM_EPOCH: Message = Message {
     flexible_from: 1,
     fields: &[
         Field::new("cluster_id", String).nullable(),
@@ -161,12 +161,12 @@ pub(in crate::wire::guard) const END_QUORUM_EPOCH: Message = Message {
     ..request::<EndQuorumEpochRequest>()
 };
 
-pub(in crate::wire::guard) const END_QUORUM_EPOCH_RESPONSE: Message =
+pub(in crate::wire::validation) const END_QUORUM_EPOCH_RESPONSE: Message =
     Message { flexible_from: 1, fields: EPOCH_RESPONSE, ..response::<EndQuorumEpochRequest>() };
 
 const SNAPSHOT_ID: &[Field] = &[Field::new("end_offset", INT64), Field::new("epoch", INT32)];
 
-pub(in crate::wire::guard) const FETCH_SNAPSHOT: Message = Message {
+pub(in crate::wire::validation) const FETCH_SNAPSHOT: Message = Message {
     fields: &[
         Field::new("replica_id", INT32),
         Field::new("max_bytes", INT32),
@@ -191,7 +191,7 @@ pub(in crate::wire::guard) const FETCH_SNAPSHOT: Message = Message {
     ..request::<FetchSnapshotRequest>()
 };
 
-pub(in crate::wire::guard) const FETCH_SNAPSHOT_RESPONSE: Message = Message {
+pub(in crate::wire::validation) const FETCH_SNAPSHOT_RESPONSE: Message = Message {
     fields: &[
         Field::new("throttle_time_ms", INT32),
         Field::new("error_code", INT16),

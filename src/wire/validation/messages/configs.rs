@@ -1,12 +1,12 @@
 //! The configs of topics, groups and brokers.
 
-use crate::wire::guard::schema::FieldKind::{Array, String, Struct};
-use crate::wire::guard::schema::{BOOLEAN, Field, INT8, Message, request};
+use crate::wire::validation::schema::FieldKind::{Array, String, Struct};
+use crate::wire::validation::schema::{BOOLEAN, Field, INT8, Message, request};
 use kafka_protocol::messages::{
     AlterConfigsRequest, DescribeConfigsRequest, IncrementalAlterConfigsRequest,
 };
 
-pub(in crate::wire::guard) const DESCRIBE_CONFIGS: Message = Message {
+pub(in crate::wire::validation) const DESCRIBE_CONFIGS: Message = Message {
     flexible_from: 4,
     fields: &[
         Field::new(
@@ -23,7 +23,7 @@ pub(in crate::wire::guard) const DESCRIBE_CONFIGS: Message = Message {
     ..request::<DescribeConfigsRequest>()
 };
 
-pub(in crate::wire::guard) const ALTER_CONFIGS: Message = Message {
+pub(in crate::wire::validation) const ALTER_CONFIGS: Message = Message {
     flexible_from: 2,
     fields: &[
         Field::new(
@@ -45,7 +45,7 @@ pub(in crate::wire::guard) const ALTER_CONFIGS: Message = Message {
     ..request::<AlterConfigsRequest>()
 };
 
-pub(in crate::wire::guard) const INCREMENTAL_ALTER_CONFIGS: Message = Message {
+pub(in crate::wire::validation) const INCREMENTAL_ALTER_CONFIGS: Message = Message {
     flexible_from: 1,
     fields: &[
         Field::new(

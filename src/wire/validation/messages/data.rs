@@ -1,14 +1,14 @@
 //! The schemas of `Produce`, `Fetch`, `ListOffsets` and `DeleteRecords`.
 
-use crate::wire::guard::schema::FieldKind::{Array, Bytes, String, Struct};
-use crate::wire::guard::schema::{
+use crate::wire::validation::schema::FieldKind::{Array, Bytes, String, Struct};
+use crate::wire::validation::schema::{
     Field, INT8, INT16, INT32, INT64, Message, UUID, request, response,
 };
 use kafka_protocol::messages::{
     DeleteRecordsRequest, FetchRequest, ListOffsetsRequest, ProduceRequest,
 };
 
-pub(in crate::wire::guard) const PRODUCE: Message = Message {
+pub(in crate::wire::validation) const PRODUCE: Message = Message {
     flexible_from: 9,
     fields: &[
         Field::new("transactional_id", String).nullable(),
@@ -32,7 +32,7 @@ pub(in crate::wire::guard) const PRODUCE: Message = Message {
     ..request::<ProduceRequest>()
 };
 
-pub(in crate::wire::guard) const FETCH: Message = Message {
+pub(in crate::wire::validation) const FETCH: Message = Message {
     flexible_from: 12,
     fields: &[
         Field::new("replica_id", INT32).until(14),
@@ -83,7 +83,7 @@ pub(in crate::wire::guard) const FETCH: Message = Message {
     ..request::<FetchRequest>()
 };
 
-pub(in crate::wire::guard) const FETCH_RESPONSE: Message = Message {
+pub(in crate::wire::validation) const FETCH_RESPONSE: Message = Message {
     flexible_from: 12,
     fields: &[
         Field::new("throttle_time_ms", INT32),
@@ -145,7 +145,7 @@ const PARTITION_DATA: &[Field] = &[
     .since(12),
 ];
 
-pub(in crate::wire::guard) const LIST_OFFSETS: Message = Message {
+pub(in crate::wire::validation) const LIST_OFFSETS: Message = Message {
     last_version: 11,
     flexible_from: 6,
     fields: &[
@@ -170,7 +170,7 @@ pub(in crate::wire::guard) const LIST_OFFSETS: Message = Message {
     ..request::<ListOffsetsRequest>()
 };
 
-pub(in crate::wire::guard) const LIST_OFFSETS_RESPONSE: Message = Message {
+pub(in crate::wire::validation) const LIST_OFFSETS_RESPONSE: Message = Message {
     last_version: 11,
     flexible_from: 6,
     fields: &[
@@ -195,7 +195,7 @@ pub(in crate::wire::guard) const LIST_OFFSETS_RESPONSE: Message = Message {
     ..response::<ListOffsetsRequest>()
 };
 
-pub(in crate::wire::guard) const DELETE_RECORDS: Message = Message {
+pub(in crate::wire::validation) const DELETE_RECORDS: Message = Message {
     flexible_from: 2,
     fields: &[
         Field::new(
