@@ -203,7 +203,8 @@ impl Host {
         self.serve_fetch_in_batch(request, request.log_end.offset)
     }
 
-    /// Like [`serve_fetch`](Self::serve_fetch), but the batch that contains the fetch offset starts at `base`.
+    /// Like [`serve_fetch`](Self::serve_fetch), but the batch that contains the fetch offset starts
+    /// at `base`.
     pub(crate) fn serve_fetch_in_batch(&mut self, request: &FetchRecordsRequest, base: i64) -> Vec<Reply> {
         self.effects.clear();
         let id = self.request_id();
