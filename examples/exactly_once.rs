@@ -383,19 +383,19 @@ impl Broker {
         context: &FetchContext,
         request: &FetchRequest,
     ) -> (Vec<PartitionRead>, Vec<(TopicId, TopicName, PartitionData)>) {
-        let mut room = usize::try_from(request.max_bytes).unwrap_or(0).max(1);
+        let mut budget = usize::try_from(request.max_bytes).unwrap_or(0).max(1);
         let isolation = IsolationLevel::from_id(request.isolation_level);
         let read = self.sessions.visit(context).map(|requested| {
             let topic = requested.topic.cloned().unwrap_or_else(|| "".into());
             let log = self.logs.get(&TopicPartition::new(topic.clone(), requested.partition));
-            let max_bytes = usize::try_from(requested.params.max_bytes).unwrap_or(0).min(room);
+            let max_bytes = usize::try_from(requested.params.max_bytes).unwrap_or(0).min(budget);
             let fetched = log.ok_or(ErrorCode::UnknownTopicOrPartition).and_then(|log| {
                 log.state.fetch(requested.params.fetch_offset, isolation, |offsets| {
-                    let end = if room == 0 { offsets.start } else { offsets.end };
+                    let end = if budget == 0 { offsets.start } else { offsets.end };
                     log.batches.read(offsets.start..end, max_bytes)
                 })
             });
-            room = room.saturating_sub(fetched.as_ref().map_or(0, |it| it.records.len()));
+            budget = budget.saturating_sub(fetched.as_ref().map_or(0, |it| it.records.len()));
             let (read, data) = partition_result(&requested, fetched);
             (read, (requested.topic_id, topic, data))
         });

@@ -104,15 +104,15 @@ impl Broker {
             session_id: response.session_id,
             throttle_time_ms: response.throttle_time_ms,
         };
-        let carried = reads.iter().zip(&found).filter(|(read, _)| read.is_included());
-        let partitions = carried.map(|(_, &partition)| partition).collect();
+        let included = reads.iter().zip(&found).filter(|(read, _)| read.is_included());
+        let partitions = included.map(|(_, &partition)| partition).collect();
         (Response { head, partitions }, found.iter().map(|&(partition, _)| partition).collect())
     }
 }
 
 impl Consumer {
     /// Sends a request, handles the response and prints a line. Returns the session id.
-    fn fetch(&mut self, broker: &mut Broker, happens: &str) -> i32 {
+    fn fetch(&mut self, broker: &mut Broker, event: &str) -> i32 {
         broker.clock.advance(500);
         let mut builder = self.session.wish();
         for (&partition, &fetch_offset) in &self.offsets {
@@ -129,17 +129,17 @@ impl Consumer {
         let request = FetchRequest::new(VERSION, plan.metadata());
         let (response, read) = request.with_lists(requested, [], |request| broker.respond(request));
 
-        let carried: Vec<i32> = response.partitions.keys().copied().collect();
-        let partitions = carried.iter().copied();
+        let included: Vec<i32> = response.partitions.keys().copied().collect();
+        let partitions = included.iter().copied();
         let topic = AnsweredTopic { id: ORDERS, name: "", partitions };
-        let topics = (!carried.is_empty()).then_some(topic);
+        let topics = (!included.is_empty()).then_some(topic);
         let verdict = self.session.handle_response(response.head, topics);
         // After an unprocessable response, the next request is a full fetch.
         if verdict.is_processable() {
             self.offsets.extend(response.partitions);
         }
-        let [listed, read, carried] = [listed, read, carried].map(|it| format!("{it:?}"));
-        println!("{happens:<34} {listed:<14} {read:<14} {carried:<14} {verdict:?}");
+        let [listed, read, included] = [listed, read, included].map(|it| format!("{it:?}"));
+        println!("{event:<34} {listed:<14} {read:<14} {included:<14} {verdict:?}");
         response.head.session_id
     }
 }

@@ -43,7 +43,7 @@ type Call = Box<dyn FnOnce(&mut GroupCoordinator, RequestId, &mut GroupEnv<'_>) 
 /// A queued request, and the channel for its response.
 struct Request {
     call: Call,
-    answer: oneshot::Sender<GroupAnswer>,
+    response: oneshot::Sender<GroupAnswer>,
 }
 
 /// The task of one partition.
@@ -100,7 +100,7 @@ impl Task {
                     if count == 0 {
                         break;
                     }
-                    for Request { call, answer: response } in requests.drain(..) {
+                    for Request { call, response } in requests.drain(..) {
                         self.requests += 1;
                         let id = RequestId(self.requests);
                         self.waiting.insert(id, response);
@@ -173,10 +173,10 @@ impl Broker {
             let mut coordinators = self.coordinators.lock().unwrap_or_else(PoisonError::into_inner);
             coordinators.find(group_id).map_err(|error| error.code())?.clone()
         };
-        let (response, answered) = oneshot::channel();
-        let request = Request { call: Box::new(call), answer: response };
+        let (response, receiver) = oneshot::channel();
+        let request = Request { call: Box::new(call), response };
         coordinator.send(request).await.map_err(|_| ErrorCode::NotCoordinator)?;
-        answered.await.map_err(|_| ErrorCode::NotCoordinator)
+        receiver.await.map_err(|_| ErrorCode::NotCoordinator)
     }
 
     async fn commit(&self, group_id: Arc<str>, offset: i64) -> ErrorCode {

@@ -38,7 +38,7 @@ struct Node {
     log: Vec<LogBatch>,
     /// The records that its state machine has applied.
     applied: Vec<String>,
-    is_cut_off: bool,
+    is_partitioned: bool,
 }
 
 /// A message between two nodes: a request, or the response with its correlation id.
@@ -75,13 +75,13 @@ fn main() -> Result<(), Box<dyn Error>> {
     quorum.append(first, "a")?;
     quorum.run(1_000, "a record: a");
 
-    quorum.cut_off(first, true);
+    quorum.set_partitioned(first, true);
     quorum.append(first, "b")?;
     quorum.run(5_000, "the leader is cut off, takes b");
     let second = quorum.leader().ok_or("there is no leader")?;
     quorum.append(second, "c")?;
     quorum.run(1_000, "the next one takes c");
-    quorum.cut_off(first, false);
+    quorum.set_partitioned(first, false);
     quorum.run(2_000, "the first one is back");
     let is_equal = quorum.nodes.values().all(|node| node.applied == ["a", "c"]);
     println!("{}\nall have a and c: {is_equal}", "-".repeat(107));
@@ -110,7 +110,7 @@ impl Node {
         let storage = Storage { election: None, log: LogIndex::new(), control };
         let mut random = SeededRandom::new(id.unsigned_abs().into());
         let replica = Replica::start(config, storage, &mut random, now)?;
-        Ok(Self { replica, random, log: Vec::new(), applied: Vec::new(), is_cut_off: false })
+        Ok(Self { replica, random, log: Vec::new(), applied: Vec::new(), is_partitioned: false })
     }
 
     /// Executes an effect on the log or the state machine. `Quorum` executes `Send` and `Reply`.
@@ -162,12 +162,12 @@ impl Quorum {
     fn leader(&self) -> Option<i32> {
         let leads = |node: &Node| node.replica.role() == ReplicaRole::Leader;
         let mut nodes = self.nodes.iter();
-        nodes.find(|(_, node)| leads(node) && !node.is_cut_off).map(|(&id, _)| id)
+        nodes.find(|(_, node)| leads(node) && !node.is_partitioned).map(|(&id, _)| id)
     }
 
-    fn cut_off(&mut self, id: i32, is_cut_off: bool) {
+    fn set_partitioned(&mut self, id: i32, is_partitioned: bool) {
         if let Some(node) = self.nodes.get_mut(&id) {
-            node.is_cut_off = is_cut_off;
+            node.is_partitioned = is_partitioned;
         }
     }
 
@@ -179,7 +179,7 @@ impl Quorum {
     }
 
     /// Advances the clock, and prints the state of each node.
-    fn run(&mut self, ms: i64, happens: &str) {
+    fn run(&mut self, ms: i64, event: &str) {
         let end = self.now.saturating_add(ms);
         while self.now < end {
             self.now = self.now.saturating_add(5);
@@ -190,7 +190,7 @@ impl Quorum {
                 self.deliver(message);
             }
         }
-        print!("{happens:<30}");
+        print!("{event:<30}");
         for Node { replica, applied, .. } in self.nodes.values() {
             let (role, epoch) = (replica.role(), replica.epoch());
             let end = replica.log().end_offset();
@@ -228,8 +228,8 @@ impl Quorum {
 
     fn deliver(&mut self, message: Message) {
         let Message { from, to, correlation, content } = message;
-        let is_reached = |id| self.nodes.get(id).is_some_and(|node| !node.is_cut_off);
-        let is_lost = ![from, to].iter().all(is_reached);
+        let is_reachable = |id| self.nodes.get(id).is_some_and(|node| !node.is_partitioned);
+        let is_lost = ![from, to].iter().all(is_reachable);
         let broken = Response::Failed(ErrorCode::BrokerNotAvailable);
         match content {
             // The node that sent the request sees its connection break.

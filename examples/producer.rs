@@ -123,13 +123,13 @@ impl Log {
     }
 
     /// Handles a client's batch of ten records, and prints the response.
-    fn produce(&mut self, happens: &str, producer_id: i64, base_sequence: i32) {
+    fn produce(&mut self, event: &str, producer_id: i64, base_sequence: i32) {
         match self.append(producer_id, base_sequence) {
             Ok((ProducerVerdict::Duplicate(known), _)) => {
-                println!("{happens:<38} known, at offset {}", known.first_offset());
+                println!("{event:<38} known, at offset {}", known.first_offset());
             }
-            Ok((_, offset)) => println!("{happens:<38} written at offset {offset}"),
-            Err(error) => println!("{happens:<38} {}: {error}", error.code()),
+            Ok((_, offset)) => println!("{event:<38} written at offset {offset}"),
+            Err(error) => println!("{event:<38} {}: {error}", error.code()),
         }
     }
 

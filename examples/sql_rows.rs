@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_five_batches_are_known_and_an_older_one_is_out_of_order() {
+    fn the_last_five_batches_are_duplicates_and_an_older_one_is_out_of_order() {
         let mut database = database();
         for number in 0..7 {
             let written = append(&mut database, LOG, &produce(0, 3 * number, 3)).unwrap();
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn a_higher_epoch_fences_and_forgets_the_batches_of_the_lower_one() {
+    fn a_higher_epoch_fences_the_lower_one_and_clears_its_batches() {
         let mut database = database();
         append(&mut database, LOG, &produce(0, 0, 3)).unwrap();
         append(&mut database, LOG, &produce(1, 0, 1)).unwrap();
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn logs_know_nothing_of_one_another() {
+    fn each_log_has_its_own_producer_state() {
         let mut database = database();
         append(&mut database, LOG, &produce(0, 0, 3)).unwrap();
         let other = append(&mut database, LOG + 1, &produce(0, 0, 3)).unwrap();
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_not_committed_is_written_when_it_is_sent_again() {
+    fn a_batch_lost_in_a_crash_is_appended_on_retry() {
         let file = File::new("crash");
         let mut database = open(&file.0).unwrap();
         append(&mut database, LOG, &produce(0, 0, 3)).unwrap();
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn only_producers_that_are_old_expire() {
+    fn a_producer_expires_by_its_last_timestamp() {
         let mut database = database();
         append(&mut database, LOG, &produce(0, 0, 3)).unwrap();
         assert_eq!(expire(&database, Timestamp::from_millis(-1)).unwrap(), 0);

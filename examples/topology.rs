@@ -101,7 +101,7 @@ fn manager() -> TopologyManager {
 
 impl Broker {
     /// Prints one row of the table.
-    fn row(&self, happens: &str, does: &str) {
+    fn row(&self, event: &str, action: &str) {
         let belief = match self.log.0.map(|group| group.belief.stored) {
             None => String::from("no group"),
             Some(StoredEpoch::None) => String::from("nothing"),
@@ -110,7 +110,7 @@ impl Broker {
         };
         let held = self.plugin.epoch(GROUP).map(|epoch| epoch.get().to_string());
         let plugin = held.as_deref().unwrap_or("-");
-        println!("{happens:<34} {belief:<12} {plugin:<8} {does}");
+        println!("{event:<34} {belief:<12} {plugin:<8} {action}");
     }
 
     fn load(&mut self) {
@@ -124,13 +124,13 @@ impl Broker {
     }
 
     /// Simulates a crash: a new manager loads the state from the log.
-    fn crash(&mut self, happens: &str) {
+    fn crash(&mut self, event: &str) {
         self.manager = manager();
         self.load();
-        self.row(happens, "loads the log again");
+        self.row(event, "loads the log again");
     }
 
-    fn heartbeat(&mut self, happens: &str) {
+    fn heartbeat(&mut self, event: &str) {
         let group = self.log.0;
         let heartbeat = Heartbeat {
             group_id: GROUP,
@@ -144,12 +144,12 @@ impl Broker {
         let is_requested =
             self.manager.heartbeat(&heartbeat, &self.log, &mut self.random, self.now);
         self.row(
-            happens,
+            event,
             if is_requested { "requests the description" } else { "requests nothing" },
         );
     }
 
-    fn push(&mut self, happens: &str) {
+    fn push(&mut self, event: &str) {
         let request = PushRequest {
             group_id: GROUP,
             member_id: MEMBER,
@@ -157,21 +157,21 @@ impl Broker {
             description: Description::WellFormed,
         };
         self.manager.push(&request, &self.log, &mut self.random, self.now);
-        self.row(happens, "checks it, and writes the barrier first");
+        self.row(event, "checks it, and writes the barrier first");
     }
 
     /// Executes effects until the plugin's `set` is due, and returns that call without making it.
-    fn write_barrier(&mut self, happens: &str) -> (SetCall, Log) {
-        let mut happens = happens;
+    fn write_barrier(&mut self, event: &str) -> (SetCall, Log) {
+        let mut event = event;
         loop {
             match self.manager.poll_effect() {
                 Some(TopologyEffect::Set { call, .. }) => {
-                    self.row(happens, "calls the plugin: set 3");
+                    self.row(event, "calls the plugin: set 3");
                     return (call, self.log);
                 }
                 Some(effect) => {
-                    self.execute_effect(happens, effect);
-                    happens = "";
+                    self.execute_effect(event, effect);
+                    event = "";
                 }
                 None => panic!("the push ends in a call"),
             }
@@ -179,29 +179,29 @@ impl Broker {
     }
 
     /// Executes all effects.
-    fn drain(&mut self, happens: &str) {
-        let mut happens = happens;
+    fn drain(&mut self, event: &str) {
+        let mut event = event;
         while let Some(effect) = self.manager.poll_effect() {
-            self.execute_effect(happens, effect);
-            happens = "";
+            self.execute_effect(event, effect);
+            event = "";
         }
     }
 
-    fn execute_effect(&mut self, happens: &str, effect: TopologyEffect) {
+    fn execute_effect(&mut self, event: &str, effect: TopologyEffect) {
         match effect {
             TopologyEffect::Write { operation, beliefs, .. } => {
                 if let (Some(group), Some(write)) = (&mut self.log.0, beliefs.first()) {
                     group.belief = write.belief;
                 }
                 self.observe();
-                self.row(happens, "commits a record with this epoch");
+                self.row(event, "commits a record with this epoch");
                 self.manager.written(operation, Ok(()), &self.log, &mut self.random, self.now);
             }
             TopologyEffect::AwaitCommit { operation } => {
                 self.manager.written(operation, Ok(()), &self.log, &mut self.random, self.now);
             }
             TopologyEffect::Delete(call) => {
-                self.row(happens, "calls the plugin: delete");
+                self.row(event, "calls the plugin: delete");
                 self.plugin.delete(&call);
                 self.row("the plugin deletes it", "");
                 self.manager.delete_ended(
@@ -214,7 +214,7 @@ impl Broker {
             }
             TopologyEffect::AnswerPush { result, .. } => {
                 self.row(
-                    happens,
+                    event,
                     if result.is_ok() { "acknowledges the push" } else { "refuses the push" },
                 );
             }
@@ -222,14 +222,14 @@ impl Broker {
                 if self.manager.may_remove(GROUP, self.log.0.as_ref()) {
                     self.log = Log(None);
                     self.observe();
-                    self.row(happens, "writes the tombstones, and responds");
+                    self.row(event, "writes the tombstones, and responds");
                 }
             }
             other => panic!("nothing here leads to {other:?}"),
         }
     }
 
-    fn describe(&self, happens: &str) {
+    fn describe(&self, event: &str) {
         let described = Described {
             is_requested: true,
             error: ErrorCode::None,
@@ -243,6 +243,6 @@ impl Broker {
                 format!("serves \"{}\"", description.copied().unwrap_or_default())
             }
         };
-        self.row(happens, &response);
+        self.row(event, &response);
     }
 }

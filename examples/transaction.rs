@@ -119,14 +119,14 @@ impl Broker {
         call: impl Fn(&mut TransactionCoordinator, &mut TransactionEnv<'_>),
     ) -> TransactionAnswer {
         loop {
-            let Some(answer) = self.call(&call) else { continue };
-            let error = match answer {
+            let Some(response) = self.call(&call) else { continue };
+            let error = match response {
                 TransactionAnswer::InitProducerId(result) => result.err(),
                 TransactionAnswer::AddPartitions(result) => result.err(),
                 TransactionAnswer::EndTransaction(result) => result.err(),
             };
             match error {
-                None => return answer,
+                None => return response,
                 Some(error) if error.code().is_retriable() => {}
                 Some(error) => panic!("the producer cannot continue: {error}"),
             }

@@ -71,7 +71,7 @@ pub(crate) fn decode(frame: Bytes) -> Result<Decoded, WireError> {
 
 /// Returns the offset at which a client reads the state machine, or `None` unless the request is
 /// for the metadata partition alone.
-pub(crate) fn read_from(request: &FetchRequest) -> Option<i64> {
+pub(crate) fn metadata_fetch_offset(request: &FetchRequest) -> Option<i64> {
     let [topic] = request.topics.as_slice() else { return None };
     let [partition] = topic.partitions.as_slice() else { return None };
     let is_metadata = topic.topic.as_str() == METADATA_TOPIC && partition.partition == 0;

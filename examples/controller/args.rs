@@ -113,10 +113,10 @@ impl Args {
                 Long("listener") => args.listener = parser.value()?.string()?,
                 Long("cluster-id") => args.cluster_id = Some(parser.value()?.string()?),
                 Long("bootstrap-servers") => args.bootstrap = parser.value()?.parse()?,
-                Long("standalone") => args.start_with(InitialQuorum::Standalone)?,
+                Long("standalone") => args.set_initial_quorum(InitialQuorum::Standalone)?,
                 Long("initial-controllers") => {
                     let voters: DynamicVoters = parser.value()?.parse()?;
-                    args.start_with(InitialQuorum::Controllers(voters))?;
+                    args.set_initial_quorum(InitialQuorum::Controllers(voters))?;
                 }
                 Long("voters") => args.voters = parser.value()?.parse()?,
                 Long("auto-join") => args.auto_join = true,
@@ -135,7 +135,7 @@ impl Args {
         Ok(args)
     }
 
-    fn start_with(&mut self, quorum: InitialQuorum) -> Result<(), &'static str> {
+    fn set_initial_quorum(&mut self, quorum: InitialQuorum) -> Result<(), &'static str> {
         if self.initial_quorum != InitialQuorum::Unspecified {
             return Err("there is one --standalone or --initial-controllers at most");
         }

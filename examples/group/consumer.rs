@@ -16,25 +16,25 @@ use std::collections::BTreeMap;
 
 #[derive(Default)]
 pub(crate) struct Consumer {
-    pub(crate) number: u64,
+    pub(crate) id: u64,
     /// Whether it uses the consumer protocol (KIP-848).
-    pub(crate) is_next: bool,
+    pub(crate) uses_consumer_protocol: bool,
     pub(crate) member_id: String,
     /// The generation id or member epoch; 0 until the consumer has joined.
     epoch: i32,
     pub(crate) partitions: Vec<i32>,
-    pub(crate) is_waiting: bool,
+    pub(crate) is_awaiting_join: bool,
 }
 
 impl Consumer {
-    pub(crate) fn new(number: u64) -> Self {
-        Self { number, ..Self::default() }
+    pub(crate) fn new(id: u64) -> Self {
+        Self { id, ..Self::default() }
     }
 
     /// Sends a heartbeat, or joins.
     pub(crate) fn heartbeat(&mut self, host: &mut Host) {
-        let (request, member_id) = (RequestId(self.number), &*self.member_id);
-        if self.is_next {
+        let (request, member_id) = (RequestId(self.id), &*self.member_id);
+        if self.uses_consumer_protocol {
             let joins = self.epoch == 0;
             let heartbeat = ConsumerHeartbeat {
                 group_id: GROUP,
@@ -75,19 +75,19 @@ impl Consumer {
                 protocol_type: "consumer",
                 protocols: &[GroupProtocol { name: "range", metadata: &metadata.into() }],
             };
-            self.is_waiting = true;
+            self.is_awaiting_join = true;
             host.call(|it, env| it.join(request, &join, env));
         } else {
             let generation = self.epoch;
-            let alive = Heartbeat { group_id: GROUP, member_id, instance_id: None, generation };
-            host.call(|it, env| it.heartbeat(request, &alive, env));
+            let heartbeat = Heartbeat { group_id: GROUP, member_id, instance_id: None, generation };
+            host.call(|it, env| it.heartbeat(request, &heartbeat, env));
         }
     }
 
     pub(crate) fn handle_response(&mut self, response: GroupAnswer, host: &mut Host) {
         match response {
             GroupAnswer::Join(response) => {
-                self.is_waiting = false;
+                self.is_awaiting_join = false;
                 self.member_id = response.member_id.as_deref().unwrap_or_default().into();
                 if response.result.is_ok() {
                     self.epoch = response.generation;
@@ -139,7 +139,7 @@ impl Consumer {
             protocol: None,
             assignments: &assignments,
         };
-        host.call(|it, env| it.sync(RequestId(self.number), &sync, env));
+        host.call(|it, env| it.sync(RequestId(self.id), &sync, env));
     }
 
     /// Reads the next record of each assigned partition, and commits the offset after it.
@@ -153,7 +153,7 @@ impl Consumer {
                 require_stable: true,
                 partitions: Some(&[OffsetToFetch { topic, topic_id, partition }]),
             };
-            host.call(|it, env| it.fetch_offsets(RequestId(self.number), &fetch, env));
+            host.call(|it, env| it.fetch_offsets(RequestId(self.id), &fetch, env));
             let Some((_, GroupAnswer::Offsets(OffsetsAnswer::Fetch(Ok(found))))) =
                 host.responses.pop()
             else {
@@ -177,10 +177,10 @@ impl Consumer {
             let caller = Caller { version: 10, member_id, instance_id: None, epoch: self.epoch };
             let commit =
                 CommitOffsets { group_id: GROUP, caller, retention_ms: None, offsets: &[commit] };
-            host.call(|it, env| it.commit_offsets(RequestId(self.number), &commit, env));
+            host.call(|it, env| it.commit_offsets(RequestId(self.id), &commit, env));
             let response = host.responses.pop();
             if matches!(response, Some((_, GroupAnswer::Offsets(OffsetsAnswer::Commit(Ok(_)))))) {
-                assert_eq!(read.insert((partition, offset), self.number), None, "read twice");
+                assert_eq!(read.insert((partition, offset), self.id), None, "read twice");
             }
         }
     }
@@ -188,6 +188,6 @@ impl Consumer {
     pub(crate) fn leave(&mut self, host: &mut Host) {
         let members = &[LeavingMember { member_id: &self.member_id, instance_id: None }];
         host.call(|it, env| it.leave(RequestId(9), &LeaveGroup { group_id: GROUP, members }, env));
-        *self = Self { number: self.number, ..Self::default() };
+        *self = Self { id: self.id, ..Self::default() };
     }
 }

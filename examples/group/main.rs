@@ -122,7 +122,7 @@ fn main() {
             next => {
                 let consumer: &mut Consumer = &mut consumers[next - 2];
                 consumer.leave(&mut host);
-                (consumer.is_next, consumer.member_id) = (true, format!("next-{next}"));
+                (consumer.uses_consumer_protocol, consumer.member_id) = (true, format!("next-{next}"));
             }
         }
         for _ in 0..20 {
@@ -130,12 +130,12 @@ fn main() {
             while host.groups.next_deadline().is_some_and(|due| due.as_millis() <= host.now) {
                 host.call(GroupCoordinator::handle_timeout);
             }
-            for consumer in consumers.iter_mut().filter(|it| !it.is_waiting) {
+            for consumer in consumers.iter_mut().filter(|it| !it.is_awaiting_join) {
                 consumer.heartbeat(&mut host);
             }
             while !host.responses.is_empty() {
                 let (request, response) = host.responses.remove(0);
-                if let Some(consumer) = consumers.iter_mut().find(|it| it.number == request) {
+                if let Some(consumer) = consumers.iter_mut().find(|it| it.id == request) {
                     consumer.handle_response(response, &mut host);
                 }
             }

@@ -20,10 +20,10 @@ pub(crate) struct Store(pub(crate) PathBuf);
 impl Store {
     pub(crate) fn put_if_absent(&self, name: &str, object: &[u8]) -> io::Result<()> {
         static WRITTEN: AtomicU64 = AtomicU64::new(0);
-        let draft = self.0.join(format!("draft-{}", WRITTEN.fetch_add(1, Ordering::Relaxed)));
-        std::fs::write(&draft, object)?;
-        let linked = std::fs::hard_link(&draft, self.0.join(name));
-        std::fs::remove_file(&draft)?;
+        let temporary = self.0.join(format!("draft-{}", WRITTEN.fetch_add(1, Ordering::Relaxed)));
+        std::fs::write(&temporary, object)?;
+        let linked = std::fs::hard_link(&temporary, self.0.join(name));
+        std::fs::remove_file(&temporary)?;
         linked
     }
 
@@ -60,7 +60,7 @@ impl Log {
         // ]
         for name in store.list(&prefix)? {
             let object = store.get(&name)?;
-            end += records_in(&object).ok_or(ErrorKind::InvalidData)?;
+            end += record_count(&object).ok_or(ErrorKind::InvalidData)?;
             objects.insert(end, name);
             // [
             if let Some((id, entry)) =
@@ -81,7 +81,7 @@ impl Log {
     /// Appends a batch. Returns its base offset, or an error code.
     pub(crate) fn append(&mut self, store: &Store, mut batch: Vec<u8>) -> Result<i64, i16> {
         let base_offset = self.end;
-        let records = records_in(&batch).ok_or(CORRUPT)?;
+        let records = record_count(&batch).ok_or(CORRUPT)?;
         // [
         let header = RecordBatch::read(&batch).and_then(|batch| {
             batch.check_from_client()?;
@@ -123,7 +123,7 @@ impl Log {
     }
 }
 
-fn records_in(batch: &[u8]) -> Option<i64> {
+fn record_count(batch: &[u8]) -> Option<i64> {
     let last: [u8; 4] = batch.get(23..27)?.try_into().ok()?;
     Some(i64::from(i32::from_be_bytes(last)) + 1)
 }

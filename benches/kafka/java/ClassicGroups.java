@@ -37,7 +37,7 @@ public class ClassicGroups {
     public int size;
 
     private final GroupHost host = new GroupHost();
-    private final Visits visits = new Visits();
+    private final RandomIndexes indexes = new RandomIndexes();
     private HeartbeatRequestData[] heartbeats;
     /** For each large group, the JoinGroup request of each member, the leader's first. */
     private final List<List<JoinGroupRequestData>> joins = new ArrayList<>();
@@ -100,10 +100,10 @@ public class ClassicGroups {
 
     @Benchmark
     public HeartbeatResponseData heartbeat() {
-        HeartbeatResponseData answer =
-            host.write(host.groups.classicGroupHeartbeat(OTHERS, heartbeats[visits.next(heartbeats.length)]));
-        check(answer.errorCode());
-        return answer;
+        HeartbeatResponseData response =
+            host.write(host.groups.classicGroupHeartbeat(OTHERS, heartbeats[indexes.next(heartbeats.length)]));
+        check(response.errorCode());
+        return response;
     }
 
     /** All members rejoin, the leader first, and sync. */
@@ -112,28 +112,28 @@ public class ClassicGroups {
         List<JoinGroupRequestData> members = joins.get(next++ % LARGE);
         List<CompletableFuture<JoinGroupResponseData>> joined = new ArrayList<>(MEMBERS);
         for (JoinGroupRequestData member : members) {
-            CompletableFuture<JoinGroupResponseData> answer = new CompletableFuture<>();
-            host.write(host.groups.classicGroupJoin(JOINS, member, answer, false));
-            joined.add(answer);
+            CompletableFuture<JoinGroupResponseData> response = new CompletableFuture<>();
+            host.write(host.groups.classicGroupJoin(JOINS, member, response, false));
+            joined.add(response);
         }
-        JoinGroupResponseData led = joined.get(0).join();
-        check(led.errorCode());
-        List<SyncGroupRequestAssignment> assignments = led.members().stream()
+        JoinGroupResponseData leader = joined.get(0).join();
+        check(leader.errorCode());
+        List<SyncGroupRequestAssignment> assignments = leader.members().stream()
             .map(member -> new SyncGroupRequestAssignment().setMemberId(member.memberId()).setAssignment(ASSIGNMENT))
             .toList();
         List<CompletableFuture<SyncGroupResponseData>> synced = new ArrayList<>(MEMBERS);
         for (JoinGroupRequestData member : members) {
-            CompletableFuture<SyncGroupResponseData> answer = new CompletableFuture<>();
+            CompletableFuture<SyncGroupResponseData> response = new CompletableFuture<>();
             host.write(host.groups.classicGroupSync(OTHERS, new SyncGroupRequestData()
                 .setGroupId(member.groupId())
                 .setMemberId(member.memberId())
-                .setGenerationId(led.generationId())
+                .setGenerationId(leader.generationId())
                 .setProtocolType("consumer")
                 .setProtocolName("range")
-                .setAssignments(synced.isEmpty() ? assignments : List.of()), answer));
-            synced.add(answer);
+                .setAssignments(synced.isEmpty() ? assignments : List.of()), response));
+            synced.add(response);
         }
-        synced.forEach(answer -> check(answer.join().errorCode()));
+        synced.forEach(response -> check(response.join().errorCode()));
     }
 
     private static void check(short error) {

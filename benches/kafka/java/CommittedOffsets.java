@@ -25,7 +25,7 @@ public class CommittedOffsets {
 
     private final ConsumerGroups consumers = new ConsumerGroups();
     private final GroupHost host = consumers.host;
-    private final Visits visits = new Visits();
+    private final RandomIndexes indexes = new RandomIndexes();
     private OffsetCommitRequestData[] commits;
 
     @Setup
@@ -57,6 +57,6 @@ public class CommittedOffsets {
 
     @Benchmark
     public OffsetCommitResponseData commit() {
-        return host.write(host.groups.commitOffset(CLIENT, commits[visits.next(GROUPS)]));
+        return host.write(host.groups.commitOffset(CLIENT, commits[indexes.next(GROUPS)]));
     }
 }

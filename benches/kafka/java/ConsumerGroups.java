@@ -26,7 +26,7 @@ public class ConsumerGroups {
     public int size;
 
     final GroupHost host = new GroupHost();
-    private final Visits visits = new Visits();
+    private final RandomIndexes indexes = new RandomIndexes();
     ConsumerGroupHeartbeatRequestData[] heartbeats;
 
     @Setup
@@ -64,6 +64,6 @@ public class ConsumerGroups {
 
     @Benchmark
     public ConsumerGroupHeartbeatResponseData heartbeat() {
-        return send(heartbeats[visits.next(size)]);
+        return send(heartbeats[indexes.next(size)]);
     }
 }

@@ -16,7 +16,7 @@ public class FetchCache {
     @Param("1000")
     public int size;
 
-    private final Visits visits = new Visits();
+    private final RandomIndexes indexes = new RandomIndexes();
     private FetchHost host;
     private FetchMetadata[] next;
 
@@ -26,14 +26,14 @@ public class FetchCache {
         host = new FetchHost(FetchHost.PARTITIONS_PER_TOPIC, size, 1, size - 2);
         next = new FetchMetadata[size];
         for (int session = 0; session < size; session++) {
-            next[session] = host.fetch(FetchMetadata.INITIAL, host.wanted);
+            next[session] = host.fetch(FetchMetadata.INITIAL, host.allPartitions);
         }
     }
 
     /** An incremental fetch in a random session. */
     @Benchmark
     public FetchContext accepted() {
-        int session = visits.next(size);
+        int session = indexes.next(size);
         FetchMetadata metadata = next[session];
         next[session] = metadata.nextIncremental();
         return host.begin(metadata, Map.of());
@@ -42,6 +42,6 @@ public class FetchCache {
     /** A new session evicts the stalest. */
     @Benchmark
     public FetchMetadata evicted() {
-        return host.fetch(FetchMetadata.INITIAL, host.wanted);
+        return host.fetch(FetchMetadata.INITIAL, host.allPartitions);
     }
 }

@@ -24,7 +24,7 @@ final class FetchHost {
     private static final short VERSION = 18;
 
     /** All partitions, as the full fetch of a client names them. */
-    final Map<TopicIdPartition, FetchRequest.PartitionData> wanted = new LinkedHashMap<>();
+    final Map<TopicIdPartition, FetchRequest.PartitionData> allPartitions = new LinkedHashMap<>();
     final FetchResponseData.PartitionData[] logs;
     final Clock clock = new Clock();
     private final Map<Uuid, String> names = new HashMap<>();
@@ -43,7 +43,7 @@ final class FetchHost {
             // The lower half of the id is the topic's index, which locates its logs.
             Uuid id = new Uuid((topic + 1) * 0x9e3779b97f4a7c15L, topic);
             String name = names.computeIfAbsent(id, Uuid::toString);
-            wanted.put(new TopicIdPartition(id, partition % PARTITIONS_PER_TOPIC, name),
+            allPartitions.put(new TopicIdPartition(id, partition % PARTITIONS_PER_TOPIC, name),
                 new FetchRequest.PartitionData(id, 0, -1, 1 << 20, Optional.of(1)));
             logs[partition] = new FetchResponseData.PartitionData().setLogStartOffset(0).setRecords(MemoryRecords.EMPTY);
         }

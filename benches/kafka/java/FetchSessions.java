@@ -26,11 +26,11 @@ public class FetchSessions {
     public void open() {
         // A broker's default cache config.
         host = new FetchHost(size, 1_000, 8, 120_000);
-        var others = new FetchHost(FetchHost.PARTITIONS_PER_TOPIC, 0, 1, 0).wanted;
+        var others = new FetchHost(FetchHost.PARTITIONS_PER_TOPIC, 0, 1, 0).allPartitions;
         for (int session = 0; session < 100; session++) {
             host.fetch(FetchMetadata.INITIAL, others);
         }
-        next = host.fetch(FetchMetadata.INITIAL, host.wanted);
+        next = host.fetch(FetchMetadata.INITIAL, host.allPartitions);
     }
 
     @Benchmark
@@ -53,7 +53,7 @@ public class FetchSessions {
     /** A full fetch closes the session and opens the next. */
     @Benchmark
     public void created() {
-        next = host.fetch(next.nextCloseExistingAttemptNew(), host.wanted);
+        next = host.fetch(next.nextCloseExistingAttemptNew(), host.allPartitions);
     }
 
     private void append(int partitions) {

@@ -69,10 +69,10 @@ final class GroupHost {
     }
 
     final GroupCoordinatorShard groups;
-    private final SnapshottableCoordinator<GroupCoordinatorShard, CoordinatorRecord> versions;
+    private final SnapshottableCoordinator<GroupCoordinatorShard, CoordinatorRecord> coordinator;
     private final GroupCoordinatorRecordSerde format = new GroupCoordinatorRecordSerde();
     /** The log end offset and the high watermark. */
-    private long end, replicated;
+    private long end, highWatermark;
     long bytes;
 
     GroupHost() {
@@ -93,29 +93,29 @@ final class GroupHost {
             .withTime(new Clock())
             .withTimer(new Timers())
             .withExecutor(new NoExecutor())
-            .withCoordinatorMetrics(new Uncounted())
+            .withCoordinatorMetrics(new MetricsWithoutSensors())
             .withTopicPartition(partition)
             .build();
-        versions = new SnapshottableCoordinator<>(logContext, snapshots, groups, partition);
+        coordinator = new SnapshottableCoordinator<>(logContext, snapshots, groups, partition);
     }
 
     /** Completes loading, after all records were replayed. */
     void loaded(CoordinatorMetadataImage image) {
-        written();
+        commit();
         groups.onLoaded(image);
     }
 
     void replay(CoordinatorRecord record) {
-        versions.replay(end, RecordBatch.NO_PRODUCER_ID, RecordBatch.NO_PRODUCER_EPOCH, record);
+        coordinator.replay(end, RecordBatch.NO_PRODUCER_ID, RecordBatch.NO_PRODUCER_EPOCH, record);
         end++;
     }
 
     /** Advances the high watermark to the log end offset. */
-    private void written() {
-        if (end > replicated) {
-            replicated = end;
-            versions.updateLastWrittenOffset(end);
-            versions.updateLastCommittedOffset(end);
+    private void commit() {
+        if (end > highWatermark) {
+            highWatermark = end;
+            coordinator.updateLastWrittenOffset(end);
+            coordinator.updateLastCommittedOffset(end);
         }
     }
 
@@ -131,7 +131,7 @@ final class GroupHost {
                 end++;
             }
         }
-        written();
+        commit();
         if (result.appendFuture() != null) {
             result.appendFuture().complete(null);
         }
@@ -189,7 +189,7 @@ final class GroupHost {
     }
 
     /** Metrics that count groups and offsets, which is coordinator work, but record no sensors. */
-    private static final class Uncounted extends GroupCoordinatorMetrics {
+    private static final class MetricsWithoutSensors extends GroupCoordinatorMetrics {
         @Override
         public GroupCoordinatorMetricsShard newMetricsShard(SnapshotRegistry snapshots, TopicPartition partition) {
             return new GroupCoordinatorMetricsShard(snapshots, Map.of(), partition) {

@@ -7,7 +7,7 @@ import java.nio.ByteBuffer;
 import java.nio.file.Files;
 import java.util.Optional;
 import java.util.OptionalLong;
-import beside.Visits;
+import beside.RandomIndexes;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.compress.Compression;
 import org.apache.kafka.common.record.internal.MemoryRecords;
@@ -38,7 +38,7 @@ public class ProducerStates {
     private final ByteBuffer header = records.buffer();
     private final RecordBatch batch = records.batches().iterator().next();
     private int[] sequences;
-    private final Visits visits = new Visits();
+    private final RandomIndexes indexes = new RandomIndexes();
     private File directory;
     private ProducerStateManager states;
 
@@ -67,13 +67,13 @@ public class ProducerStates {
 
     @Benchmark
     public boolean inOrder() {
-        int producer = visits.next(size);
+        int producer = indexes.next(size);
         return append(producer, sequences[producer]++);
     }
 
     @Benchmark
     public boolean duplicate() {
-        int producer = visits.next(size);
+        int producer = indexes.next(size);
         return append(producer, sequences[producer] - 3);
     }
 

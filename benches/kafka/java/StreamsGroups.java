@@ -34,7 +34,7 @@ public class StreamsGroups {
     public int size;
 
     private final GroupHost host = new GroupHost();
-    private final Visits visits = new Visits();
+    private final RandomIndexes indexes = new RandomIndexes();
     private StreamsGroupHeartbeatRequestData[] heartbeats;
 
     @Setup
@@ -48,13 +48,13 @@ public class StreamsGroups {
                 .setRebalanceTimeoutMs(300_000)
                 .setTopology(topology)
                 .setProcessId(String.format("process-%05d", member / 2));
-            follow(heartbeats[member], send(join));
+            applyResponse(heartbeats[member], send(join));
         }
         // Each member reports its tasks, until a round writes nothing.
         for (long bytes = -1; bytes != host.bytes;) {
             bytes = host.bytes;
             for (StreamsGroupHeartbeatRequestData heartbeat : heartbeats) {
-                follow(heartbeat, send(heartbeat));
+                applyResponse(heartbeat, send(heartbeat));
             }
         }
         for (int member = 0; member < size; member++) {
@@ -94,7 +94,7 @@ public class StreamsGroups {
     }
 
     /** Makes a member's next request report the epoch and the tasks of a response. */
-    private static void follow(StreamsGroupHeartbeatRequestData next, StreamsGroupHeartbeatResponseData response) {
+    private static void applyResponse(StreamsGroupHeartbeatRequestData next, StreamsGroupHeartbeatResponseData response) {
         next.setMemberEpoch(response.memberEpoch());
         if (response.activeTasks() != null) {
             next.setActiveTasks(reported(response.activeTasks())).setStandbyTasks(reported(response.standbyTasks()));
@@ -113,6 +113,6 @@ public class StreamsGroups {
 
     @Benchmark
     public StreamsGroupHeartbeatResponseData heartbeat() {
-        return send(heartbeats[visits.next(size)]);
+        return send(heartbeats[indexes.next(size)]);
     }
 }

@@ -16,7 +16,7 @@ public class TopologyWindows {
     public int size;
 
     private final StreamsGroupTopologyDescriptionBackoff windows = new StreamsGroupTopologyDescriptionBackoff(new Clock());
-    private final Visits visits = new Visits();
+    private final RandomIndexes indexes = new RandomIndexes();
     private String[] ids;
 
     @Setup
@@ -30,6 +30,6 @@ public class TopologyWindows {
 
     @Benchmark
     public boolean inAWindow() {
-        return windows.armIfNotActive(ids[visits.next(size)], EPOCH);
+        return windows.armIfNotActive(ids[indexes.next(size)], EPOCH);
     }
 }

@@ -78,8 +78,8 @@ impl Node {
         let values = values(records)?;
         let count = i64::try_from(values.len()).unwrap_or(i64::MAX);
         let (epoch, now) = (self.replica.epoch(), self.clock.monotonic());
-        let last_offset = self.replica.prepare_append(epoch, values, now).map_err(code)?;
-        self.replica.schedule_append(now).map_err(code)?;
+        let last_offset = self.replica.prepare_append(epoch, values, now).map_err(error_code)?;
+        self.replica.schedule_append(now).map_err(error_code)?;
         Ok((last_offset + 1 - count, last_offset))
     }
 }
@@ -88,12 +88,12 @@ impl Appends {
     /// Responds to the committed appends, and fails the appends of an epoch in which this node is
     /// no longer the leader.
     pub(super) fn complete_appends(&mut self, replica: &Replica) {
-        let leads = (replica.role() == ReplicaRole::Leader).then_some(replica.epoch());
-        let committed = replica.log().high_watermark();
+        let leader_epoch = (replica.role() == ReplicaRole::Leader).then_some(replica.epoch());
+        let high_watermark = replica.log().high_watermark();
         while let Some(first) = self.0.front() {
-            let response = if leads != Some(first.epoch) {
+            let response = if leader_epoch != Some(first.epoch) {
                 response(replica, ErrorCode::NotLeaderOrFollower, -1)
-            } else if first.last_offset < committed {
+            } else if first.last_offset < high_watermark {
                 response(replica, ErrorCode::None, first.base_offset)
             } else {
                 return;
@@ -127,7 +127,7 @@ fn values(mut bytes: &[u8]) -> Result<Vec<Bytes>, ErrorCode> {
     Ok(values)
 }
 
-fn code(error: ReplicaAppendError) -> ErrorCode {
+fn error_code(error: ReplicaAppendError) -> ErrorCode {
     match error {
         ReplicaAppendError::Empty => ErrorCode::InvalidRecord,
         ReplicaAppendError::TooLarge { .. } => ErrorCode::RecordListTooLarge,

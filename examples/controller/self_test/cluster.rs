@@ -1,6 +1,6 @@
 //! Nodes as child processes, with their directories.
 
-use super::until;
+use super::wait_until;
 use crate::client::Failure;
 use crate::load::{self, check};
 use crate::random::HostRandom;
@@ -58,7 +58,7 @@ impl Cluster {
 
     pub(super) fn delete(&mut self) {
         for node in self.nodes.values_mut() {
-            node.end();
+            node.kill();
         }
         // A failed cleanup does not fail the test.
         drop(fs::remove_dir_all(&self.directory));
@@ -140,7 +140,7 @@ impl Cluster {
 
     /// Kills a node as `kill -9` does.
     pub(super) fn kill(&mut self, id: i32) -> Result<(), Failure> {
-        self.nodes.get_mut(&id).ok_or("no such node")?.end();
+        self.nodes.get_mut(&id).ok_or("no such node")?.kill();
         Ok(())
     }
 
@@ -172,7 +172,7 @@ impl Cluster {
         for (id, node) in nodes {
             let Some(mut process) = node.process.take() else { continue };
             let mut status = None;
-            until(&format!("{id} ends"), async || {
+            wait_until(&format!("{id} ends"), async || {
                 status = process.try_wait()?;
                 Ok(status.is_some())
             })
@@ -188,7 +188,7 @@ impl Cluster {
     pub(super) async fn leader(&self) -> Result<(i32, Address), Failure> {
         let addresses = self.addresses();
         let mut found = None;
-        until("a leader is elected", async || {
+        wait_until("a leader is elected", async || {
             let Some((id, address)) = load::leader(&addresses).await else { return Ok(false) };
             // The reported leader may be dead, or may not know yet that it leads.
             let description = status::describe(&address).await?;
@@ -201,17 +201,17 @@ impl Cluster {
     }
 
     /// Waits until a node has caught up with the leader's current log.
-    pub(super) async fn caught_up(&self, id: i32) -> Result<(), Failure> {
+    pub(super) async fn await_caught_up(&self, id: i32) -> Result<(), Failure> {
         let (_, leader) = self.leader().await?;
         let records = check::count(&leader).await?;
         let address = self.address(id)?;
-        until(&format!("{id} catches up"), async || Ok(check::count(&address).await? >= records))
+        wait_until(&format!("{id} catches up"), async || Ok(check::count(&address).await? >= records))
             .await
     }
 
     /// Waits until the leader reports these voters.
-    pub(super) async fn has_voters(&self, voters: &[i32]) -> Result<(), Failure> {
-        until(&format!("the voters are {voters:?}"), async || {
+    pub(super) async fn await_voters(&self, voters: &[i32]) -> Result<(), Failure> {
+        wait_until(&format!("the voters are {voters:?}"), async || {
             let (_, leader) = self.leader().await?;
             let response = status::describe(&leader).await?;
             let partition = status::partition(&response).ok_or("no partition")?;
@@ -224,8 +224,8 @@ impl Cluster {
     }
 
     /// Waits until node `id` is a voter with a directory id other than `old`.
-    pub(super) async fn has_replaced(&self, id: i32, old: DirectoryId) -> Result<(), Failure> {
-        until(&format!("{id} is a voter again"), async || {
+    pub(super) async fn await_replaced(&self, id: i32, old: DirectoryId) -> Result<(), Failure> {
+        wait_until(&format!("{id} is a voter again"), async || {
             let (_, leader) = self.leader().await?;
             let response = status::describe(&leader).await?;
             let partition = status::partition(&response).ok_or("no partition")?;
@@ -249,7 +249,7 @@ impl Cluster {
             }
         }
         self.restart(id)?;
-        self.caught_up(id).await?;
+        self.await_caught_up(id).await?;
         let output = fs::read_to_string(self.directory.join(format!("{id}.log")))?;
         if output.contains("cut 40 bytes off the log") {
             return Ok(());
@@ -264,7 +264,7 @@ fn signal(process: &Child, name: &str) -> Result<(), Failure> {
 }
 
 impl Node {
-    fn end(&mut self) {
+    fn kill(&mut self) {
         if let Some(mut process) = self.process.take() {
             // The process may have exited already.
             drop(process.kill());
@@ -276,7 +276,7 @@ impl Node {
 impl Drop for Cluster {
     fn drop(&mut self) {
         for node in self.nodes.values_mut() {
-            node.end();
+            node.kill();
         }
     }
 }

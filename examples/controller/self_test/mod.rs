@@ -49,21 +49,21 @@ async fn scenario(cluster: &mut Cluster) -> Result<usize, Failure> {
     ok(format_args!("three nodes elect {leader}"));
 
     let run = Run::start(cluster.addresses(), HostRandom::new().next_u64(), WRITERS);
-    progress(&run).await?;
+    await_progress(&run).await?;
     ok("records are written");
     kill_each(cluster, &run, &first).await?;
     for id in [4, 5] {
         cluster.start_observer(id)?;
-        cluster.caught_up(id).await?;
+        cluster.await_caught_up(id).await?;
         voters::add(cluster, id).await?;
     }
-    cluster.has_voters(&all).await?;
+    cluster.await_voters(&all).await?;
     run.set_bootstrap(cluster.addresses());
     ok("two more are voters");
     kill_together(cluster, &run, &all).await?;
     let old = cluster.directory_id(4)?;
     cluster.replace(4)?;
-    cluster.has_replaced(4, old).await?;
+    cluster.await_replaced(4, old).await?;
     ok("4 has lost its disk and is a voter again");
     let left = shrink(cluster, &run, &all).await?;
 
@@ -76,11 +76,11 @@ async fn scenario(cluster: &mut Cluster) -> Result<usize, Failure> {
     for id in all {
         cluster.restart(id)?;
     }
-    cluster.has_voters(&left).await?;
+    cluster.await_voters(&left).await?;
     check_nodes(&cluster.addresses(), &logs, WAIT_TIMEOUT).await?;
     ok("all of it is there after all have ended and started again");
     let run = Run::start(cluster.addresses(), HostRandom::new().next_u64(), WRITERS);
-    progress(&run).await?;
+    await_progress(&run).await?;
     let logs = run.stop().await;
     let more = check_nodes(&cluster.addresses(), &logs, WAIT_TIMEOUT).await?;
     ok("and more is written");
@@ -110,10 +110,10 @@ async fn kill_each(cluster: &mut Cluster, run: &Run, ids: &[i32]) -> Result<(), 
         cluster.pause(leader, true)?;
         let others: Vec<_> = ids.iter().copied().filter(|id| *id != leader).collect();
         run.set_bootstrap(cluster.addresses_of(&others)?);
-        progress(run).await?;
+        await_progress(run).await?;
         cluster.pause(leader, false)?;
         run.set_bootstrap(cluster.addresses());
-        cluster.caught_up(leader).await?;
+        cluster.await_caught_up(leader).await?;
         ok(format_args!("{leader} has led, was held up and sees that another leads"));
     }
     Ok(())
@@ -133,7 +133,7 @@ async fn kill_together(cluster: &mut Cluster, run: &Run, all: &[i32]) -> Result<
     for id in all {
         cluster.restart(*id)?;
     }
-    progress(run).await?;
+    await_progress(run).await?;
     ok("kill -9 of all five");
     Ok(())
 }
@@ -145,10 +145,10 @@ async fn restart_and_catch_up(
     run: &Run,
     ids: &[i32],
 ) -> Result<(), Failure> {
-    progress(run).await?;
+    await_progress(run).await?;
     for id in ids {
         cluster.restart(*id)?;
-        cluster.caught_up(*id).await?;
+        cluster.await_caught_up(*id).await?;
     }
     Ok(())
 }
@@ -160,8 +160,8 @@ async fn shrink(cluster: &Cluster, run: &Run, all: &[i32]) -> Result<Vec<i32>, F
         let (leader, _) = cluster.leader().await?;
         voters::remove(cluster, leader).await?;
         left.retain(|id| *id != leader);
-        cluster.has_voters(&left).await?;
-        progress(run).await?;
+        cluster.await_voters(&left).await?;
+        await_progress(run).await?;
         ok(format_args!("{leader} has led and is no voter any more"));
     }
     Ok(left)
@@ -172,13 +172,13 @@ fn ok(what: impl Display) {
 }
 
 /// Waits until more records were acknowledged.
-async fn progress(run: &Run) -> Result<(), Failure> {
+async fn await_progress(run: &Run) -> Result<(), Failure> {
     let goal = run.acknowledged() + PROGRESS;
-    until("records are acknowledged", async || Ok(run.acknowledged() >= goal)).await
+    wait_until("records are acknowledged", async || Ok(run.acknowledged() >= goal)).await
 }
 
 /// Polls until a condition holds. Errors are retried until the timeout.
-async fn until(
+async fn wait_until(
     what: &str,
     mut holds: impl AsyncFnMut() -> Result<bool, Failure>,
 ) -> Result<(), Failure> {

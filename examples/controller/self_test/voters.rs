@@ -1,7 +1,7 @@
 //! Adding and removing voters, as an administrator does.
 
 use super::cluster::Cluster;
-use super::until;
+use super::wait_until;
 use crate::client::{Client, Failure};
 use kafka_coordination::ErrorCode;
 use kafka_protocol::messages::add_raft_voter_request::Listener;
@@ -25,7 +25,7 @@ pub(super) async fn add(cluster: &Cluster, id: i32) -> Result<(), Failure> {
         .with_voter_id(id)
         .with_voter_directory_id(directory_id.into())
         .with_listeners(vec![listener]);
-    until(&format!("{id} is added"), async || {
+    wait_until(&format!("{id} is added"), async || {
         let (_, leader) = cluster.leader().await?;
         let response = Client::connect(&leader).await?.call(0, &request).await?;
         // An earlier attempt added the voter, but its response was lost.
@@ -41,7 +41,7 @@ pub(super) async fn remove(cluster: &Cluster, id: i32) -> Result<(), Failure> {
         .with_cluster_id(None)
         .with_voter_id(id)
         .with_voter_directory_id(cluster.directory_id(id)?.into());
-    until(&format!("{id} is removed"), async || {
+    wait_until(&format!("{id} is removed"), async || {
         let (_, leader) = cluster.leader().await?;
         let response = Client::connect(&leader).await?.call(0, &request).await?;
         let is_gone = response.error_code == ErrorCode::VoterNotFound.code();

@@ -12,7 +12,7 @@ pub(super) fn sync_directory(directory: &Path) -> io::Result<()> {
 
 /// Replaces a file: after a crash at any time it holds its old content or its new one.
 pub(super) fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
-    write_and_rename(path, content).map_err(at(path))
+    write_and_rename(path, content).map_err(with_path(path))
 }
 
 fn write_and_rename(path: &Path, content: &[u8]) -> io::Result<()> {
@@ -38,7 +38,7 @@ pub(super) fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
     match fs::read(path) {
         Ok(content) => Ok(Some(content)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(at(path)(error)),
+        Err(error) => Err(with_path(path)(error)),
     }
 }
 
@@ -57,7 +57,7 @@ pub(super) fn names(directory: &Path) -> io::Result<Vec<String>> {
 }
 
 /// Adds the path to an error.
-pub(super) fn at(path: &Path) -> impl Fn(io::Error) -> io::Error {
+pub(super) fn with_path(path: &Path) -> impl Fn(io::Error) -> io::Error {
     move |error| io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }
 

@@ -38,7 +38,7 @@ pub(crate) struct InitialVoters {
 pub(super) fn format(
     root: &Path,
     identity: &Identity,
-    first: &InitialVoters,
+    initial: &InitialVoters,
     now: Timestamp,
     random: &mut impl Random,
 ) -> io::Result<Meta> {
@@ -46,19 +46,19 @@ pub(super) fn format(
     let node = NodeConfig {
         roles: Some(ProcessRoles::Controller),
         node_id: identity.node_id,
-        voters: first.voters.clone(),
-        bootstrap_servers: first.bootstrap.clone(),
+        voters: initial.voters.clone(),
+        bootstrap_servers: initial.bootstrap.clone(),
         controller_listener_names: vec![identity.advertised.listener.to_string()],
         listeners: vec![identity.advertised.clone()],
         advertised_listeners: Vec::new(),
         inter_broker_listener: None,
         auto_join: false,
     };
-    let quorum = match &first.quorum {
-        InitialQuorum::Unspecified if first.voters.is_empty() => InitialQuorum::NoControllers,
+    let quorum = match &initial.quorum {
+        InitialQuorum::Unspecified if initial.voters.is_empty() => InitialQuorum::NoControllers,
         quorum => quorum.clone(),
     };
-    if quorum == InitialQuorum::NoControllers && first.bootstrap.is_empty() {
+    if quorum == InitialQuorum::NoControllers && initial.bootstrap.is_empty() {
         return Err(invalid_input(
             "a new node needs --standalone or --initial-controllers, or else --bootstrap-servers to ask",
         ));
@@ -90,7 +90,7 @@ pub(super) fn format(
     let plan = request.plan(random).map_err(|error| invalid(&error))?;
     let directory = plan.directories.first().ok_or(io::ErrorKind::NotFound)?;
     let metadata = root.join(METADATA);
-    fs::create_dir_all(&metadata).map_err(files::at(&metadata))?;
+    fs::create_dir_all(&metadata).map_err(files::with_path(&metadata))?;
     let checkpoint = snapshots::file_name(OffsetAndEpoch::BOOTSTRAP);
     files::replace(&metadata.join(checkpoint), &checkpoint_bytes(&plan, now)?)?;
     // `meta.properties` marks the directory as formatted, so it is written last.

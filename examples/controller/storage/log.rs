@@ -104,7 +104,7 @@ impl Log {
         let is_new = !path.exists();
         let mut options = OpenOptions::new();
         let file = options.create(true).truncate(false).read(true).write(true).open(&path);
-        let file = file.map_err(files::at(&path))?;
+        let file = file.map_err(files::with_path(&path))?;
         if is_new {
             files::sync_directory(directory)?;
         }
@@ -198,13 +198,13 @@ impl Log {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "not the next batch"));
         }
         self.file.seek(SeekFrom::Start(self.bytes))?;
-        self.file.write_all(bytes).map_err(files::at(&self.path()))?;
+        self.file.write_all(bytes).map_err(files::with_path(&self.path()))?;
         self.index_batch(&batch);
         Ok(())
     }
 
     pub(crate) fn flush(&self) -> io::Result<()> {
-        self.file.sync_data().map_err(files::at(&self.path()))
+        self.file.sync_data().map_err(files::with_path(&self.path()))
     }
 
     fn path(&self) -> PathBuf {

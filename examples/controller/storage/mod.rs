@@ -72,17 +72,17 @@ impl Disk {
 
 fn lock(root: &Path) -> io::Result<File> {
     if !root.is_dir() {
-        fs::create_dir_all(root).map_err(files::at(root))?;
+        fs::create_dir_all(root).map_err(files::with_path(root))?;
         if let Some(parent) = root.canonicalize()?.parent() {
             files::sync_directory(parent)?;
         }
     }
-    let lock = File::create(root.join(".lock")).map_err(files::at(root))?;
+    let lock = File::create(root.join(".lock")).map_err(files::with_path(root))?;
     lock.try_lock().map_err(|error| match error {
-        TryLockError::Error(error) => files::at(root)(error),
+        TryLockError::Error(error) => files::with_path(root)(error),
         TryLockError::WouldBlock => {
-            let string = format!("{}: another node is using it", root.display());
-            io::Error::new(io::ErrorKind::WouldBlock, string)
+            let message = format!("{}: another node is using it", root.display());
+            io::Error::new(io::ErrorKind::WouldBlock, message)
         }
     })?;
     Ok(lock)

@@ -41,7 +41,7 @@ impl Disk {
     pub(crate) fn open(
         root: &Path,
         identity: &Identity,
-        first: &InitialVoters,
+        initial: &InitialVoters,
         static_voters: VoterSet,
         now: Timestamp,
         random: &mut impl Random,
@@ -49,7 +49,7 @@ impl Disk {
         let lock = lock(root)?;
         let meta = match Meta::read(root)? {
             Some(meta) => meta,
-            None => format::format(root, identity, first, now, random)?,
+            None => format::format(root, identity, initial, now, random)?,
         };
         check_identity(root, &meta, identity)?;
         let directory = root.join(METADATA);
@@ -60,7 +60,7 @@ impl Disk {
                     "missing from a directory that is formatted",
                 ));
             }
-            fs::create_dir(&directory).map_err(files::at(&directory))?;
+            fs::create_dir(&directory).map_err(files::with_path(&directory))?;
             files::sync_directory(root)?;
         }
         let election = quorum_state::read(&directory)?;

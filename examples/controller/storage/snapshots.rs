@@ -47,7 +47,7 @@ impl Snapshots {
 
     pub(crate) fn read(&self, id: OffsetAndEpoch) -> io::Result<Bytes> {
         let path = self.path(id);
-        fs::read(&path).map(Bytes::from).map_err(files::at(&path))
+        fs::read(&path).map(Bytes::from).map_err(files::with_path(&path))
     }
 
     /// Validates a whole snapshot, and returns its control records.
@@ -137,7 +137,7 @@ impl Snapshots {
 
 /// The control records of a file, which must be a complete snapshot.
 fn control_records(path: &Path) -> io::Result<Vec<ControlRecord>> {
-    let bytes = fs::read(path).map_err(files::at(path))?;
+    let bytes = fs::read(path).map_err(files::with_path(path))?;
     let records = SnapshotReader::open(&bytes).and_then(SnapshotReader::control_records);
     let records = records.map_err(|error| files::invalid(path, error))?;
     match records.last() {

@@ -23,8 +23,8 @@ struct TempDir(PathBuf);
 
 impl TempDir {
     fn new(name: &str) -> Self {
-        let own = format!("kafka-coordination-{}-{name}", std::process::id());
-        Self(std::env::temp_dir().join(own))
+        let unique = format!("kafka-coordination-{}-{name}", std::process::id());
+        Self(std::env::temp_dir().join(unique))
     }
 
     /// Opens the directory. A new one is formatted for a standalone node.
@@ -110,7 +110,7 @@ fn a_new_directory_is_formatted_once() {
 }
 
 #[test]
-fn a_log_that_is_cut_anywhere_keeps_the_batches_before() {
+fn a_log_truncated_at_any_byte_keeps_its_complete_batches() {
     let dir = TempDir::new("cut");
     let mut disk = dir.open().unwrap().disk;
     let log = dir.file("00000000000000000000.log");
@@ -157,7 +157,7 @@ fn meta_properties_is_read_as_java_reads_it() {
 }
 
 #[test]
-fn voters_in_the_log_are_read_again() {
+fn the_voter_set_is_recovered_from_the_log() {
     let dir = TempDir::new("voters");
     let Recovered { mut disk, storage, .. } = dir.open().unwrap();
     let voters = storage.control.voters().clone();
@@ -226,7 +226,7 @@ fn the_log_before_a_snapshot_is_deleted() {
 }
 
 #[test]
-fn a_crash_between_the_new_file_and_the_old_one_loses_nothing() {
+fn a_crash_while_deleting_the_log_prefix_loses_no_records() {
     let dir = TempDir::new("between");
     let Recovered { mut disk, storage, .. } = dir.open().unwrap();
     append(&mut disk, 1, 3);

@@ -19,14 +19,14 @@ import streams
 import streams_groups
 import tools
 import transform
-from broker import Broker, Elsewhere
+from broker import Broker, ExternalBroker
 from client import Failed
 from client_report import ClientReport
 from kafka import KafkaNode
 from kinds import CONFLUENT, FRANZ_GO, JAVA, KINDS, OLD_KINDS, WORK
+from launcher import Launcher
 from process import Died, kill_all
 from programs import Missing, build, limit
-from stage import Stage
 
 # The timeout of the whole run, including installation.
 RUN_SECONDS = 1800
@@ -47,24 +47,24 @@ def main():
     commands = installed(report, options.clients)
     kinds = [kind for kind in commands if kind in KINDS]
 
-    def example(log, *switches):
+    def example(log, *flags):
         """The broker of a scenario: the example unless the options name another."""
         if options.against:
-            return Elsewhere(options.against)
+            return ExternalBroker(options.against)
         if options.kafka:
-            return KafkaNode(WORK / "kafka", log, *switches)
-        return Broker(program, log, *switches)
+            return KafkaNode(WORK / "kafka", log, *flags)
+        return Broker(program, log, *flags)
 
-    def run_scenario(name, steps, *parameters, switches=(), start=example):
+    def run_scenario(name, steps, *parameters, flags=(), start=example):
         """Runs the steps with a broker of their own. An exception is one failure of the scenario."""
         if not name.startswith(tuple(options.only.split(","))):
             return
         report.begin(name)
         try:
-            broker = start(LOGS / f"{name}.broker.log", *switches)
-            steps(report, broker, Stage(name, commands, broker.address, LOGS), *parameters)
+            broker = start(LOGS / f"{name}.broker.log", *flags)
+            steps(report, broker, Launcher(name, commands, broker.address, LOGS), *parameters)
             if stats := broker.stop():
-                report.saw(stats)
+                report.add_stats(stats)
         except (Died, Failed, Missing) as error:
             report.fail(name, error)
         finally:
@@ -74,36 +74,38 @@ def main():
         run_scenario(f"life-{kind.name}", scenarios.life, kind)
     for kind in (JAVA, CONFLUENT, *OLD_KINDS):
         if kind in commands:
-            run_scenario(f"compatibility-{kind.name}", compatibility.compatibility, kind, switches=SHORT_INTERVALS)
+            run_scenario(f"compatibility-{kind.name}", compatibility.compatibility, kind, flags=SHORT_INTERVALS)
     if len(kinds) > 1:
         run_scenario("together", scenarios.together, kinds)
     for kind in kinds:
         run_scenario(f"group-{kind.name}", groups.classic, kind)
-        if kind.name in groups.NEXT_GENERATION:
-            run_scenario(f"next-generation-{kind.name}", groups.consumer_protocol, kind, switches=SHORT_INTERVALS[:1])
-            run_scenario(f"rolling-{kind.name}", rolling.rolling, kind, switches=SHORT_INTERVALS)
+        if kind.name in groups.CONSUMER_PROTOCOL_CLIENTS:
+            run_scenario(f"next-generation-{kind.name}", groups.consumer_protocol, kind, flags=SHORT_INTERVALS[:1])
+            run_scenario(f"rolling-{kind.name}", rolling.rolling, kind, flags=SHORT_INTERVALS)
     if CONFLUENT in kinds:
-        run_scenario("pattern", pattern.pattern, CONFLUENT, switches=SHORT_INTERVALS)
+        run_scenario("pattern", pattern.pattern, CONFLUENT, flags=SHORT_INTERVALS)
     if FRANZ_GO in kinds:
-        run_scenario("own-tests", own_tests.franz_go, switches=SHORT_INTERVALS[1:])
+        run_scenario("own-tests", own_tests.franz_go, flags=SHORT_INTERVALS[1:])
     if JAVA in kinds:
-        run_scenario("tools", tools.tools, options.record, switches=SHORT_INTERVALS)
+        run_scenario("tools", tools.tools, options.record, flags=SHORT_INTERVALS)
     if kinds and not options.against:
-        run_scenario("transactions", exactly_once.transactions, kinds, switches=(*stored(), LOSSES))
+        run_scenario("transactions", exactly_once.transactions, kinds, flags=(*storage_flags(), LOSSES))
         if JAVA in kinds:
-            run_scenario("killed", killed.killed, kinds, switches=(*stored(), *SHORT_INTERVALS))
-            run_scenario("streams", streams.streams, switches=(*stored(), *SHORT_INTERVALS))
-            run_scenario("streams-group", streams_groups.group, switches=(*stored(), *streams_groups.SHORT_INTERVALS))
+            run_scenario("killed", killed.killed, kinds, flags=(*storage_flags(), *SHORT_INTERVALS))
+            run_scenario("streams", streams.streams, flags=(*storage_flags(), *SHORT_INTERVALS))
+            run_scenario(
+                "streams-group", streams_groups.group, flags=(*storage_flags(), *streams_groups.SHORT_INTERVALS)
+            )
     if JAVA in kinds and is_example:
         run_scenario(
-            "streams-barrier", streams_groups.barrier, DATA, switches=(*stored(), *streams_groups.SHORT_INTERVALS)
+            "streams-barrier", streams_groups.barrier, DATA, flags=(*storage_flags(), *streams_groups.SHORT_INTERVALS)
         )
     if is_example:
-        run_scenario("command-line", command_line.command_line, program, switches=(*stored(), "--topic=demo:3"))
+        run_scenario("command-line", command_line.command_line, program, flags=(*storage_flags(), "--topic=demo:3"))
     if kinds and is_example:
         for code in (71, 70):
-            run_scenario(f"answer-{code}", scenarios.faults, kinds, code, switches=[f"--answer-{code}-once"])
-        run_scenario("idempotent", exactly_once.idempotent, kinds, options.records, switches=(*stored(), LOSSES))
+            run_scenario(f"answer-{code}", scenarios.faults, kinds, code, flags=[f"--answer-{code}-once"])
+        run_scenario("idempotent", exactly_once.idempotent, kinds, options.records, flags=(*storage_flags(), LOSSES))
     # These hosts rely on topic auto-creation, which franz-go does not request.
     host_clients = [kind for kind in kinds if kind != FRANZ_GO]
     for name, directory in (("memory", ()), ("objects", (hosts.directory(WORK),))):
@@ -114,7 +116,7 @@ def main():
 
             run_scenario(f"host-{name}", hosts.exactly_once, host_clients, bool(directory), start=host)
     if transformers := [kind for kind in kinds if kind in (JAVA, CONFLUENT)]:
-        run_scenario("transform", transform.transform, transformers, switches=SHORT_INTERVALS)
+        run_scenario("transform", transform.transform, transformers, flags=SHORT_INTERVALS)
         if is_example:
 
             def one_file(log):
@@ -146,7 +148,7 @@ def arguments():
     return options
 
 
-def stored():
+def storage_flags():
     """Empties the data directory. Returns the flags that make a broker store small segments in it."""
     shutil.rmtree(DATA, ignore_errors=True)
     return f"--data-dir={DATA}", "--segment-bytes=262144"

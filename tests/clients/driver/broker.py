@@ -11,15 +11,15 @@ from process import Died, Process
 class Broker:
     """A running broker on a free port of the loopback address."""
 
-    def __init__(self, program, log, *switches):
-        self._command = [str(program), "--auto-create", "off", *switches]
+    def __init__(self, program, log, *flags):
+        self._command = [str(program), "--auto-create", "off", *flags]
         self._log = log
         self.address = "127.0.0.1:0"
         self.start()
 
-    def start(self, *switches):
+    def start(self, *flags):
         """Starts the broker, on the same port as before. These flags apply to this run only."""
-        self.process = Process("the broker", [*self._command, *switches, "--listen", self.address], self._log)
+        self.process = Process("the broker", [*self._command, *flags, "--listen", self.address], self._log)
         self.address = self._await(r"127\.0\.0\.1:\d+")[0]
 
     def crash(self):
@@ -48,7 +48,7 @@ class Broker:
         return last
 
     def _counters(self):
-        return flat(json.loads(self._await(r"^stats (\{.*\})$")[1]))
+        return flatten(json.loads(self._await(r"^stats (\{.*\})$")[1]))
 
     def _await(self, pattern):
         deadline = time.monotonic() + 10
@@ -57,14 +57,14 @@ class Broker:
                 return found
 
 
-def flat(counters):
+def flatten(counters):
     """Flattens the nested fetch counters into top-level keys: `fetches_full` and so on."""
     fetches = {f"fetches_{kind}": count for kind, count in counters["fetches"].items()}
-    clients = {"clients": [flat(client) for client in counters["clients"]]} if "clients" in counters else {}
+    clients = {"clients": [flatten(client) for client in counters["clients"]]} if "clients" in counters else {}
     return {**counters, **fetches, **clients}
 
 
-class Elsewhere:
+class ExternalBroker:
     """An external broker, Apache Kafka itself for example. It has no counters."""
 
     def __init__(self, address):

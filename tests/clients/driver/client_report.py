@@ -21,14 +21,14 @@ class ClientReport(Report):
 
     def check(self, what, holds, detail=""):
         if holds:
-            self._note(what, "")
+            self._record(what, "")
         return super().check(what, holds, detail)
 
     def fail(self, what, detail):
-        self._note(what, str(detail) or "failed")
+        self._record(what, str(detail) or "failed")
         super().fail(what, detail)
 
-    def _note(self, what, outcome):
+    def _record(self, what, outcome):
         """Records an outcome. A check that repeats within a scenario gets a numbered name."""
         outcomes = self._outcomes[self._scenario]
         times = 1
@@ -36,7 +36,7 @@ class ClientReport(Report):
             times += 1
         outcomes[name] = outcome
 
-    def saw(self, stats):
+    def add_stats(self, stats):
         """Adds a broker's counters to the totals of each client software."""
         for seen in stats["clients"]:
             if not seen["apis"]:

@@ -11,13 +11,13 @@ from pathlib import Path
 import stored
 from broker import Broker
 from kinds import WORK
+from launcher import Launcher
 from report import Report
-from stage import Stage
 
 SECONDS = 60
 
 
-def command_line(report: Report, broker: Broker, stage: Stage, program: Path) -> None:
+def command_line(report: Report, broker: Broker, launcher: Launcher, program: Path) -> None:
     """The broker runs on WORK/data, with a topic `demo` of three partitions."""
 
     def check(what: str, pattern: str, text: str, holds: bool = True) -> None:
@@ -41,7 +41,7 @@ def command_line(report: Report, broker: Broker, stage: Stage, program: Path) ->
             peer.sendall(sent)
             peer.recv(1)
     broker.stop()
-    log = stage.log("broker").read_text()
+    log = launcher.log("broker").read_text()
     check("logs its start", r"started version=\S+ data=\S+/data topics=1 partitions=3", log)
     check("logs a new topic", "topic created topic=demo partitions=3", log)
     for reason in ("an HTTP request", "a TLS handshake", "API key 17"):

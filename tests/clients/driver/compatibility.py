@@ -7,15 +7,15 @@ import stored
 from broker import Broker
 from client import Batch, Client, Failed, difference
 from kinds import KAFKAJS, KCAT, Kind
+from launcher import Launcher
 from report import Report
-from stage import Stage
 
 RECORDS = 1000
 TIMEOUT_SECONDS = 60
 
 
-def compatibility(report: Report, broker: Broker, stage: Stage, kind: Kind) -> None:
-    name, client = kind.name, stage(kind)
+def compatibility(report: Report, broker: Broker, launcher: Launcher, kind: Kind) -> None:
+    name, client = kind.name, launcher(kind)
     codecs = ["gzip"] if kind == KAFKAJS else ["gzip", "snappy", "lz4", "zstd"]
     written = [Batch(f"{codec}-{name}", 1, 0, RECORDS, codec) for codec in codecs]
     transactional = f"transactional-{name}"

@@ -5,7 +5,7 @@ import time
 from collections import defaultdict
 
 from client import Batch, Failed
-from scenarios import consume, own
+from scenarios import client_stats, consume
 
 # The partition count of each topic.
 PARTITIONS = 2
@@ -14,9 +14,9 @@ TRANSACTION = 30
 TRANSACTIONS = 20
 
 
-def idempotent(report, broker, connect, kinds, count):
+def idempotent(report, broker, launcher, kinds, count):
     """All clients write `count` records to each partition, while responses are lost and the broker is killed."""
-    clients = [connect(kind) for kind in kinds]
+    clients = [launcher(kind) for kind in kinds]
     batches = [Batch(f"idempotent-{kind.name}", PARTITIONS, 0, PARTITIONS * count, kind.name) for kind in kinds]
     halves = [halved(batch) for batch in batches]
     for client, batch in zip(clients, batches, strict=True):
@@ -39,7 +39,7 @@ def idempotent(report, broker, connect, kinds, count):
         what = f"wrote {count} records to each of {PARTITIONS} partitions, each once and in order"
         consume(report, what, client, batch)
     for kind in kinds:
-        seen = [own(stats, kind) for stats in (before, after)]
+        seen = [client_stats(stats, kind) for stats in (before, after)]
         written = [mine["records_appended"] for mine in seen]
         report.check(f"{kind.name}: {written} records written before and after the kill", all(written), written)
         duplicates, lost = (sum(mine[name] for mine in seen) for name in ("duplicates", "responses_dropped"))
@@ -71,15 +71,15 @@ def await_appended(broker, counts):
     deadline = time.monotonic() + 60
     while time.monotonic() < deadline:
         stats = broker.stats()
-        if all(own(stats, kind)["records_appended"] > count for kind, count in counts.items()):
+        if all(client_stats(stats, kind)["records_appended"] > count for kind, count in counts.items()):
             return stats
         time.sleep(0.01)
     raise Failed("not every client has gone on to its second half")
 
 
-def transactions(report, broker, connect, kinds):
+def transactions(report, broker, launcher, kinds):
     """Each client commits, aborts, and is fenced by a new producer with its transactional id. All read the result."""
-    clients = {kind: connect(kind) for kind in kinds}
+    clients = {kind: launcher(kind) for kind in kinds}
     topics = {kind: f"transactions-{kind.name}" for kind in kinds}
     committed, written = defaultdict(list), defaultdict(int)
 
@@ -127,7 +127,7 @@ def transactions(report, broker, connect, kinds):
 
     for kind, client in clients.items():
         send(kind, client)
-        successor = connect(kind)
+        successor = launcher(kind)
         successor.do("open", f"id-{kind.name}")
         try:
             client.do("commit")
@@ -141,7 +141,7 @@ def transactions(report, broker, connect, kinds):
         committed[kind].append(last)
         successor.quit()
     for kind in kinds:
-        reader = connect(kind)
+        reader = launcher(kind)
         reader.do("committed")
         reader.do("assign", *assigned)
         read_committed(report, kind, reader, topics, committed, "of all clients, from the beginning")

@@ -3,9 +3,9 @@
 from client import Batch
 
 # The clients that offer the consumer protocol (KIP-848): franz-go hides it, kafka-python lacks it.
-NEXT_GENERATION = {"kafka-clients", "confluent-kafka"}
+CONSUMER_PROTOCOL_CLIENTS = {"kafka-clients", "confluent-kafka"}
 # The clients that can switch to a pattern while they poll every 5 ms, which kafka-python cannot.
-MATCHING = {"kafka-clients", "confluent-kafka"}
+PATTERN_CLIENTS = {"kafka-clients", "confluent-kafka"}
 # Rounds of polls that outlast the broker's heartbeat interval of half a second.
 REFRESH_ROUNDS = 15
 
@@ -21,30 +21,30 @@ class Grown(Batch):
         }
 
 
-def classic(report, broker, stage, kind):
+def classic(report, broker, launcher, kind):
     """Two members consume each record of a topic once. One leaves and the other takes over; a later one resumes."""
-    name, client = kind.name, stage(kind)
+    name, client = kind.name, launcher(kind)
     topic = f"shared-{name}"
     client.do("create", topic, 12)
-    group = stage.group(kind, f"group-{name}")
+    group = launcher.group(kind, f"group-{name}")
     first, second = group.join(topic), group.join(topic)
-    share(report, name, "two members have six partitions each", group, (topic, 12))
+    check_balance(report, name, "two members have six partitions each", group, (topic, 12))
     both = Batch(topic, 12, 0, 1200, "both")
     both.produced_by(client)
     consume(report, name, "two members consume each record once", group, both)
 
     group.leave(first)
-    share(report, name, "the second takes over when the first has left", group, (topic, 12))
+    check_balance(report, name, "the second takes over when the first has left", group, (topic, 12))
     alone = Batch(topic, 12, 1200, 1200, "alone")
     alone.produced_by(client)
     consume(report, name, "and continues after what the first has consumed", group, alone)
-    matches = name in MATCHING
+    matches = name in PATTERN_CLIENTS
     third = group.join(f"{topic}.*" if matches else topic, command="match" if matches else "subscribe")
-    share(report, name, "a third takes half of it", group, (topic, 12))
+    check_balance(report, name, "a third takes half of it", group, (topic, 12))
 
     group.leave(second)
     group.leave(third)
-    empty(report, broker, name, 12)
+    check_empty(report, broker, name, 12)
     meanwhile = Batch(topic, 12, 2400, 1200, "meanwhile")
     meanwhile.produced_by(client)
     last = group.join(topic)
@@ -53,14 +53,14 @@ def classic(report, broker, stage, kind):
     client.quit()
 
 
-def consumer_protocol(report, broker, stage, kind):
+def consumer_protocol(report, broker, launcher, kind):
     """The broker assigns (KIP-848), including partitions added to a topic and topics added to a subscription."""
-    name, client = kind.name, stage(kind)
+    name, client = kind.name, launcher(kind)
     first, second = f"next-{name}", f"more-{name}"
     client.do("create", first, 4)
-    group = stage.group(kind, f"next-{name}", "consumer")
+    group = launcher.group(kind, f"next-{name}", "consumer")
     member, other = group.join(first), group.join(first)
-    share(report, name, "the broker gives two members two partitions each", group, (first, 4))
+    check_balance(report, name, "the broker gives two members two partitions each", group, (first, 4))
     batch = Batch(first, 4, 0, 400, "first")
     batch.produced_by(client)
     consume(report, name, "two members consume each record once", group, batch)
@@ -69,11 +69,11 @@ def consumer_protocol(report, broker, stage, kind):
     client.do("create", f"unrelated-{name}", 4)
     for _ in range(REFRESH_ROUNDS):
         group.poll()
-    bumped(report, broker, name, "a topic without subscribers", before, 0)
+    check_epoch_bumps(report, broker, name, "a topic without subscribers", before, 0)
 
     member.do("grow", first, 6)
-    share(report, name, "they get partitions that are added to their topic", group, (first, 6))
-    bumped(report, broker, name, "more partitions", before, 1)
+    check_balance(report, name, "they get partitions that are added to their topic", group, (first, 6))
+    check_epoch_bumps(report, broker, name, "more partitions", before, 1)
     grown = Grown(first, 6, 600, 600, "grown")
     grown.produced_by(client)
     consume(report, name, "and consume what is in them", group, grown)
@@ -82,20 +82,21 @@ def consumer_protocol(report, broker, stage, kind):
         one.do("subscribe", first, second)
     before = stable_counters(broker, group)
     client.do("create", second, 4)
-    share(report, name, "they get a topic that they subscribed to before it was there", group, (first, 6), (second, 4))
-    bumped(report, broker, name, "the topic", before, 1)
+    what = "they get a topic that they subscribed to before it was there"
+    check_balance(report, name, what, group, (first, 6), (second, 4))
+    check_epoch_bumps(report, broker, name, "the topic", before, 1)
 
     group.leave(other)
-    share(report, name, "the remaining member takes over", group, (first, 6), (second, 4))
+    check_balance(report, name, "the remaining member takes over", group, (first, 6), (second, 4))
     late = Batch(second, 4, 0, 400, "late")
     late.produced_by(client)
     consume(report, name, "and resumes where the other was", group, late)
     group.leave(member)
-    empty(report, broker, name, 10)
+    check_empty(report, broker, name, 10)
 
-    matching = stage.group(kind, f"matching-{name}", "consumer")
+    matching = launcher.group(kind, f"matching-{name}", "consumer")
     matching.join(f"(next|more)-{name}", command="match")
-    share(report, name, "the broker matches a regular expression", matching, (first, 6), (second, 4))
+    check_balance(report, name, "the broker matches a regular expression", matching, (first, 6), (second, 4))
     matching.leave(matching.members[0])
     client.quit()
 
@@ -108,15 +109,15 @@ def stable_counters(broker, group):
     return stats and stats["groups"]
 
 
-def bumped(report, broker, name, why, before, times):
+def check_epoch_bumps(report, broker, name, why, before, times):
     """Checks that the group epoch was bumped `times` times since the counters `before`."""
     if stats := broker.stats():
         risen = stats["groups"]["epoch_bumps"] - before["epoch_bumps"]
         report.check(f"{name}: {why}: {times} new epochs of the group", risen == times, stats["groups"])
 
 
-def share(report, name, what, group, *topics):
-    report.check(f"{name}: {what}", group.until(lambda: group.shares(*topics)), group.shown())
+def check_balance(report, name, what, group, *topics):
+    report.check(f"{name}: {what}", group.until(lambda: group.is_balanced(*topics)), group.describe())
 
 
 def consume(report, name, what, group, *batches):
@@ -124,7 +125,7 @@ def consume(report, name, what, group, *batches):
     report.check(f"{name}: {what}", not found, found)
 
 
-def empty(report, broker, name, offsets):
+def check_empty(report, broker, name, offsets):
     """Checks that all groups are empty."""
     if stats := broker.stats():
         groups = stats["groups"]

@@ -24,7 +24,7 @@ class Host:
     def __init__(self, program, log, *arguments):
         with socket.create_server(("127.0.0.1", 0)) as free:
             port = free.getsockname()[1]
-        self.proxy = Lossy(port)
+        self.proxy = LossyProxy(port)
         self.address = f"127.0.0.1:{self.proxy.port}"
         self._command, self._log = [str(program), *arguments, str(port), str(self.proxy.port)], log
         self.start()
@@ -41,7 +41,7 @@ class Host:
         """Does nothing: the host has no counters, and is killed when the scenario ends."""
 
 
-class Lossy:
+class LossyProxy:
     """A proxy between clients and a host. It closes the connection instead of forwarding some Produce responses."""
 
     def __init__(self, port):
@@ -63,13 +63,13 @@ class Lossy:
                     host.sendall(request)
                     # The host handles one request at a time.
                     response = frame(host)
-                    if not response or self._loses(request):
+                    if not response or self._drops_response(request):
                         return
                     client.sendall(response)
         except OSError:
             pass
 
-    def _loses(self, request):
+    def _drops_response(self, request):
         """Counts the request. Returns whether its response is dropped."""
         api, version = unpack_from(">hh", request, 4)
         with self._lock:
@@ -103,11 +103,11 @@ def frame(peer):
     return data
 
 
-def exactly_once(report, host, connect, kinds, restarts):
+def exactly_once(report, host, launcher, kinds, restarts):
     """Each client writes and reads its own topic. With `restarts`, the host is killed halfway through the writes."""
     proxy = host.proxy
     for kind in kinds:
-        client = connect(kind)
+        client = launcher(kind)
         orders = Batch(f"orders-{kind.name}", PARTITIONS, 0, 2 * RECORDS, "order")
         orders._replace(count=RECORDS).produced_by(client)
         if restarts:

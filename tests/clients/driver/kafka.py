@@ -21,14 +21,14 @@ PROPERTIES = {
 class KafkaNode:
     """Broker and controller in one process. Like an external broker it has no counters."""
 
-    def __init__(self, directory, log, *switches, options=SHORT_LIVED):
+    def __init__(self, directory, log, *flags, options=SHORT_LIVED):
         """Starts on an empty directory, with these options of the JVM."""
         shutil.rmtree(directory, ignore_errors=True)
         directory.mkdir(parents=True)
         port, controller = free_ports(2)
         self.address = f"127.0.0.1:{port}"
         properties = directory / "server.properties"
-        lines = (f"{name}={value}\n" for name, value in configs(self.address, controller, directory, switches).items())
+        lines = (f"{name}={value}\n" for name, value in configs(self.address, controller, directory, flags).items())
         properties.write_text("".join(lines))
         # Eligible leader replicas are of no use with one replica, and the example broker lacks the feature.
         words = "--standalone", "--cluster-id=clients", "--feature=eligible.leader.replicas.version=0"
@@ -62,7 +62,7 @@ class KafkaNode:
         self.process.signal(signal.SIGKILL)
 
 
-def configs(address, controller, directory, switches):
+def configs(address, controller, directory, flags):
     """One node that serves clients at once, with internal topics of one partition and the example broker's configs."""
     properties = {
         "process.roles": "broker,controller",
@@ -86,7 +86,7 @@ def configs(address, controller, directory, switches):
     for topic in ("offsets.topic", "transaction.state.log"):
         properties |= {f"{topic}.num.partitions": 1, f"{topic}.replication.factor": 1}
     properties["transaction.state.log.min.isr"] = 1
-    for name, _, value in (switch.partition("=") for switch in switches):
+    for name, _, value in (flag.partition("=") for flag in flags):
         if name in PROPERTIES:
             properties[PROPERTIES[name]] = value
         elif name == "--config":

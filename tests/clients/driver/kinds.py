@@ -27,9 +27,9 @@ class Kind:
     # How the broker keys the client's sessions: "id", "name", or "" for a client that has none.
     sessions: str
     # Whether the client closes its session when its consumer is closed.
-    closes: bool
+    closes_session: bool
     # Whether sessions leak when the application unassigns a topic while a fetch is in flight.
-    abandons: bool
+    leaks_sessions: bool
     # Installs the client and returns the command that starts its program.
     install: Callable[[], list]
 

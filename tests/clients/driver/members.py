@@ -43,7 +43,7 @@ class Group:
         self.records = []
         self.readers = []
         # A callback that runs during each round of polls.
-        self.meanwhile = None
+        self.on_poll = None
 
     def join(self, *topics, command="subscribe"):
         """Starts a member and subscribes it."""
@@ -61,8 +61,8 @@ class Group:
     def poll(self):
         for member in self.members:
             member.begin("poll", ROUND, 0)
-        if self.meanwhile:
-            self.meanwhile()
+        if self.on_poll:
+            self.on_poll()
         for member in self.members:
             records = member.finish()
             self.records += records
@@ -77,7 +77,7 @@ class Group:
             self.poll()
         return holds()
 
-    def shares(self, *topics):
+    def is_balanced(self, *topics):
         """Whether every partition has one owner, and all members own equally many."""
         wanted = {(topic, p) for topic, partitions in topics for p in range(partitions)}
         assigned = [member.assignment() for member in self.members]
@@ -88,7 +88,7 @@ class Group:
         """Whether every member has consumed something."""
         return set(self.readers) >= {member.number for member in self.members}
 
-    def shown(self):
+    def describe(self):
         """Formats each member's partition count per topic, for a report."""
         counts = [defaultdict(int) for _ in self.members]
         for count, member in zip(counts, self.members, strict=True):

@@ -14,16 +14,16 @@ RECORDS = 5_000
 SECONDS = 180
 
 
-def franz_go(report, broker, stage):
+def franz_go(report, broker, launcher):
     environment = {
-        "KGO_SEEDS": stage.address,
+        "KGO_SEEDS": launcher.address,
         "KGO_TEST_RF": 1,
         "KGO_TEST_RECORDS": RECORDS,
         "KGO_LOG_LEVEL": "none",
     }
     command = ["env", *(f"{name}={value}" for name, value in environment.items()), str(OWN_TESTS)]
     command += [f"-test.run=^({'|'.join(TESTS)})$", "-test.v", f"-test.timeout={SECONDS}s"]
-    log = stage.log("own-tests")
+    log = launcher.log("own-tests")
     process = Process("the tests of franz-go", command, log, logged=True)
     deadline = time.monotonic() + SECONDS + 10
     passed = 0

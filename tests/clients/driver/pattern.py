@@ -1,20 +1,20 @@
 """A subscription by pattern that starts with nothing to match, and the list of topics that the client gets."""
 
 from client import Batch
-from groups import consume, share
+from groups import check_balance, consume
 
 # Where the client matches the pattern itself, it does so at each metadata refresh.
 SHORT_INTERVALS = {"classic": ["topic.metadata.refresh.interval.ms=500", "heartbeat.interval.ms=500"]}
 SHORT_INTERVALS["consumer"] = SHORT_INTERVALS["classic"][:1]
 
 
-def pattern(report, broker, stage, kind):
-    name, client = kind.name, stage(kind)
+def pattern(report, broker, launcher, kind):
+    name, client = kind.name, launcher(kind)
     # The topics that should exist. Offset commits create `__consumer_offsets`.
-    there = {"__consumer_offsets"}
+    existing = {"__consumer_offsets"}
     for protocol in ("classic", "consumer"):
         what = f"{name} ({protocol})"
-        group = stage.group(kind, f"pattern-{protocol}", protocol, configs=SHORT_INTERVALS)
+        group = launcher.group(kind, f"pattern-{protocol}", protocol, configs=SHORT_INTERVALS)
         group.join(f"{protocol}-.*", command="match")
         for _ in range(5):
             group.poll()
@@ -23,17 +23,17 @@ def pattern(report, broker, stage, kind):
         for batch in (first, other):
             client.do("create", batch.topic, batch.partitions)
             batch.produced_by(client)
-        share(report, what, "gets the topic that matches, which was not there", group, (first.topic, 2))
+        check_balance(report, what, "gets the topic that matches, which was not there", group, (first.topic, 2))
         consume(report, what, "and what is in it", group, first)
         client.do("create", second.topic, second.partitions)
         second.produced_by(client)
-        share(report, what, "gets one more that matches", group, (first.topic, 2), (second.topic, 2))
+        check_balance(report, what, "gets one more that matches", group, (first.topic, 2), (second.topic, 2))
         consume(report, what, "and what is in that", group, second)
         client.do("delete", first.topic)
-        share(report, what, "revokes a topic that is deleted", group, (second.topic, 2))
+        check_balance(report, what, "revokes a topic that is deleted", group, (second.topic, 2))
         group.leave(group.members[0])
 
-        there |= {second.topic, other.topic}
+        existing |= {second.topic, other.topic}
         listed = {topic for (topic,) in client.do("topics")}
-        report.check(f"{what}: lists the topics that are there", listed == there, listed)
+        report.check(f"{what}: lists the topics that are there", listed == existing, listed)
     client.quit()

@@ -3,7 +3,7 @@
 from collections import Counter, defaultdict
 
 from client import Batch
-from groups import share
+from groups import check_balance
 
 PARTITIONS = 6
 MEMBERS = 3
@@ -14,8 +14,8 @@ ROUNDS_WITHOUT = 5
 SHORT_INTERVALS = {"classic": ["heartbeat.interval.ms=500"]}
 
 
-def rolling(report, broker, stage, kind):
-    name, client = kind.name, stage(kind)
+def rolling(report, broker, launcher, kind):
+    name, client = kind.name, launcher(kind)
     topic = f"rolling-{name}"
     client.do("create", topic, PARTITIONS)
     client.do("open", "-")
@@ -26,11 +26,11 @@ def rolling(report, broker, stage, kind):
         client.do("send", *written._replace(start=written.count, count=ROUND))
         written = written._replace(count=written.count + ROUND)
 
-    group = stage.group(kind, topic, configs=SHORT_INTERVALS)
+    group = launcher.group(kind, topic, configs=SHORT_INTERVALS)
     for _ in range(MEMBERS):
         group.join(topic)
-    group.meanwhile = write
-    share(report, name, "three members share the topic by the classic protocol", group, (topic, PARTITIONS))
+    group.on_poll = write
+    check_balance(report, name, "three members share the topic by the classic protocol", group, (topic, PARTITIONS))
     group.until(group.all_read)
     for protocol in ("consumer", "classic"):
         group.protocol = protocol
@@ -40,18 +40,18 @@ def rolling(report, broker, stage, kind):
                 group.poll()
             group.join(topic)
             what = f"three members share it, {number} of them by the {protocol} protocol now"
-            share(report, name, what, group, (topic, PARTITIONS))
+            check_balance(report, name, what, group, (topic, PARTITIONS))
             group.until(group.all_read)
     client.do("flush")
-    group.meanwhile = None
+    group.on_poll = None
     group.until(lambda: len(group.records) >= written.count)
-    handed_over(report, name, group, written)
+    check_exactly_one_reader(report, name, group, written)
     for member in list(group.members):
         group.leave(member)
     client.quit()
 
 
-def handed_over(report, name, group, written):
+def check_exactly_one_reader(report, name, group, written):
     """Checks that each record was consumed by exactly one member, and that every member consumed some."""
     readers = defaultdict(list)
     for record, reader in zip(group.records, group.readers, strict=True):

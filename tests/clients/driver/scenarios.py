@@ -15,10 +15,10 @@ def consume(report, what, client, *batches):
     report.check(f"{client.kind.name}: {what}", not found, found)
 
 
-def life(report, broker, connect, kind):
+def life(report, broker, launcher, kind):
     """One client alone: much data, idleness, a topic that appears, and one that is deleted and recreated."""
     name = kind.name
-    client = connect(kind)
+    client = launcher(kind)
     orders = Batch(f"orders-{name}", 12, 0, 10_000, "order")
     client.do("create", orders.topic, orders.partitions)
     orders.produced_by(client)
@@ -28,7 +28,7 @@ def life(report, broker, connect, kind):
     before = broker.stats()
     found = difference(client.do("poll", IDLE_POLLS, 0))
     report.check(f"{name}: nothing comes in {IDLE_POLLS} idle polls", not found, found)
-    idle(report, kind, before, broker.stats())
+    check_idle_fetches(report, kind, before, broker.stats())
 
     late = Batch(f"late-{name}", 4, 0, 400, "first")
     client.do("create", late.topic, late.partitions)
@@ -54,10 +54,10 @@ def life(report, broker, connect, kind):
     check_final_counters(report, kind, before)
 
     client.quit()
-    closed(report, [kind], before, broker.stats())
+    check_sessions_closed(report, [kind], before, broker.stats())
 
 
-def own(stats, kind):
+def client_stats(stats, kind):
     """Returns the counters of one client, found by its client software name."""
     for client in stats["clients"]:
         if client["name"] == kind.software:
@@ -65,16 +65,16 @@ def own(stats, kind):
     raise Failed(f"the broker knows no client by the name of {kind.software}")
 
 
-def rise(before, after):
+def deltas(before, after):
     """Returns the increase of each counter."""
     return {name: count - before.get(name, 0) for name, count in after.items() if isinstance(count, int)}
 
 
-def idle(report, kind, before, after):
+def check_idle_fetches(report, kind, before, after):
     """Checks the counters from before and after a period in which the client only polled."""
     if after is None:
         return
-    risen, mine = rise(before, after), own(after, kind)
+    risen, mine = deltas(before, after), client_stats(after, kind)
     made = (mine["sessions_by_id"], mine["sessions_by_name"])
     incremental, cached = risen["fetches_incremental"], after["partitions_cached"]
     if not kind.sessions:
@@ -99,8 +99,8 @@ def check_final_counters(report, kind, stats):
     """Checks the counters at the end of the scenario, while the client is still connected."""
     if stats is None or not kind.sessions:
         return
-    mine = own(stats, kind)
-    if not kind.abandons:
+    mine = client_stats(stats, kind)
+    if not kind.leaks_sessions:
         report.check(f"{kind.name}: one live session at the end", stats["sessions"] == 1, stats)
     held = stats["partitions_cached"] * mine["fetches_incremental"]
     returned = mine["partitions_returned"]
@@ -108,18 +108,18 @@ def check_final_counters(report, kind, stats):
     report.check(f"{kind.name}: {returned} partitions returned of {held} held in all fetches", few, mine)
 
 
-def closed(report, kinds, before, after):
+def check_sessions_closed(report, kinds, before, after):
     """Checks the session count from before and after the consumers were closed."""
     if after is None:
         return
-    left = before["sessions"] - sum(1 for kind in kinds if kind.sessions and kind.closes)
+    left = before["sessions"] - sum(1 for kind in kinds if kind.sessions and kind.closes_session)
     names = ", ".join(kind.name for kind in kinds)
     report.check(f"{names}: {left} sessions left after closing", after["sessions"] == left, after)
 
 
-def together(report, broker, connect, kinds):
+def together(report, broker, launcher, kinds):
     """All clients at once, each consuming what every one of them produced."""
-    clients = [connect(kind) for kind in kinds]
+    clients = [launcher(kind) for kind in kinds]
     batches = [Batch(f"from-{kind.name}", 12, 0, 1200, kind.name) for kind in kinds]
     for client, batch in zip(clients, batches, strict=True):
         client.do("create", batch.topic, batch.partitions)
@@ -139,17 +139,17 @@ def together(report, broker, connect, kinds):
         report.check("no session was evicted", before["evictions"] == 0, before)
     for client in clients:
         client.quit()
-    closed(report, kinds, before, broker.stats())
+    check_sessions_closed(report, kinds, before, broker.stats())
 
 
-def faults(report, broker, connect, kinds, code):
+def faults(report, broker, launcher, kinds, code):
     for kind in kinds:
-        fault(report, broker, connect, kind, code)
+        fault(report, broker, launcher, kind, code)
 
 
-def fault(report, broker, connect, kind, code):
+def fault(report, broker, launcher, kind, code):
     """The broker fails one fetch of the client with a session error."""
-    client = connect(kind)
+    client = launcher(kind)
     first = Batch(f"fault-{kind.name}", 12, 0, 1200, "first")
     client.do("create", first.topic, first.partitions)
     first.produced_by(client)
@@ -162,7 +162,7 @@ def fault(report, broker, connect, kind, code):
     consume(report, f"continues after the {code}", client, more)
     client.do("poll", 100, 0)
     after = broker.stats()
-    mine = own(after, kind)
+    mine = client_stats(after, kind)
     if kind.sessions:
         made = mine["sessions_by_id"] + mine["sessions_by_name"]
         report.check(f"{kind.name}: it got the {code}", mine[f"given_{code}"] == 1 and mine["fetches_error"] == 1, mine)

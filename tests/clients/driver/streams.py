@@ -19,8 +19,8 @@ STATE = WORK / "streams"
 class Instance:
     """A process with one application per guarantee. A restart with the same number reuses its state directory."""
 
-    def __init__(self, stage, number, protocol, guarantees):
-        self.process = stage.java("Words", stage.address, STATE / str(number), protocol, *guarantees)
+    def __init__(self, launcher, number, protocol, guarantees):
+        self.process = launcher.java("Words", launcher.address, STATE / str(number), protocol, *guarantees)
         self._starting = set(guarantees)
         self.topology = []
 
@@ -40,18 +40,18 @@ class Instance:
             raise Failed(f"close: exit code {code}; {self.process.last_output()}")
 
 
-def start(stage, client, count, protocol, guarantees):
+def start(launcher, client, count, protocol, guarantees):
     """Creates the topics, and starts `count` instances without any state."""
     client.do("create", "lines", PARTITIONS)
     for guarantee in guarantees:
         client.do("create", f"counts-{guarantee}", PARTITIONS)
     shutil.rmtree(STATE, ignore_errors=True)
-    return [Instance(stage, number, protocol, guarantees) for number in range(count)]
+    return [Instance(launcher, number, protocol, guarantees) for number in range(count)]
 
 
-def streams(report, broker, stage):
-    client = stage(JAVA)
-    instances = start(stage, client, 2, "classic", GUARANTEES)
+def streams(report, broker, launcher):
+    client = launcher(JAVA)
+    instances = start(launcher, client, 2, "classic", GUARANTEES)
     for instance in instances:
         instance.await_running()
     count_across_kills(report, broker, client, instances[0], GUARANTEES)

@@ -9,8 +9,8 @@ import streams
 import transcript
 from broker import Broker
 from kinds import JAVA
+from launcher import Launcher
 from report import Report
-from stage import Stage
 from streams import EXACTLY_ONCE, PARTITIONS, SECONDS, Instance
 from tools import Tools
 
@@ -31,9 +31,9 @@ STALLED = "plugin call stalled"
 class Checks:
     """Checks what the tools print. The group changes in the background, so each command is repeated until it holds."""
 
-    def __init__(self, report: Report, stage: Stage) -> None:
+    def __init__(self, report: Report, launcher: Launcher) -> None:
         self._report = report
-        self.tools = Tools(stage)
+        self.tools = Tools(launcher)
 
     def eventually(self, what: str, command: str, holds: Callable[[list[str]], bool]) -> None:
         deadline = time.monotonic() + SECONDS
@@ -46,15 +46,15 @@ class Checks:
         self.eventually(f"the group is {state}, members: {members}", f"{DESCRIBE} --state", lambda lines: row in lines)
 
     def topology(self, what: str, instance: Instance) -> None:
-        expected = nodes(transcript.normal(instance.topology, "BROKER"))
+        expected = nodes(transcript.normalize(instance.topology, "BROKER"))
         self.eventually(what, f"{DESCRIBE} --topology", lambda lines: bool(expected) and nodes(lines) == expected)
 
 
-def group(report: Report, broker: Broker, stage: Stage) -> None:
-    client, checks = stage(JAVA), Checks(report, stage)
+def group(report: Report, broker: Broker, launcher: Launcher) -> None:
+    client, checks = launcher(JAVA), Checks(report, launcher)
     run = checks.tools.run
     run(f"kafka-configs --alter --group {GROUP} --add-config streams.num.standby.replicas=1")
-    victim, survivor = streams.start(stage, client, 2, "streams", [EXACTLY_ONCE])
+    victim, survivor = streams.start(launcher, client, 2, "streams", [EXACTLY_ONCE])
     survivor.await_running()
     checks.eventually("each task is active once, and has a standby if it is stateful", f"{DESCRIBE} --members", shared)
     checks.state("Stable", 2)
@@ -78,14 +78,14 @@ def group(report: Report, broker: Broker, stage: Stage) -> None:
     client.quit()
 
 
-def barrier(report: Report, broker: Broker, stage: Stage, data: Path) -> None:
+def barrier(report: Report, broker: Broker, launcher: Launcher, data: Path) -> None:
     """Kills the broker on both sides of the plugin call of a push, and then of a deletion."""
-    client, checks = stage(JAVA), Checks(report, stage)
+    client, checks = launcher(JAVA), Checks(report, launcher)
     stalls = 0
 
-    def restart(*switches: str) -> None:
+    def restart(*flags: str) -> None:
         broker.crash()
-        broker.start(*switches)
+        broker.start(*flags)
 
     def stalled(what: str, descriptions: int) -> None:
         nonlocal stalls
@@ -98,7 +98,7 @@ def barrier(report: Report, broker: Broker, stage: Stage, data: Path) -> None:
         report.check(what, len(files) == descriptions, files)
 
     restart("--stall-plugin=before")
-    [instance] = streams.start(stage, client, 1, "streams", [EXACTLY_ONCE])
+    [instance] = streams.start(launcher, client, 1, "streams", [EXACTLY_ONCE])
     stalled("a push is stopped between the barrier and the plugin call", 0)
     restart("--stall-plugin=after")
     stalled("the description is requested again, and stopped between the call and the final write", 1)

@@ -12,9 +12,9 @@ from statistics import median
 from broker import Broker
 from kafka import KafkaNode
 from kinds import JAVA, WORK
+from launcher import Launcher
 from process import Died, kill_all
 from programs import build, limit
-from stage import Stage
 
 RUN_SECONDS = 3600
 TOOL_SECONDS = 300
@@ -38,13 +38,13 @@ def main():
     logs = WORK / "throughput"
     shutil.rmtree(logs, ignore_errors=True)
     logs.mkdir(parents=True)
-    switches = [f"--data-dir={logs / 'data'}"] if options.stored else []
+    flags = [f"--data-dir={logs / 'data'}"] if options.stored else []
     brokers = {
         "kafka": KafkaNode(logs / "kafka", logs / "kafka.log", options=OPTIONS),
-        "example": Broker(program, logs / "example.log", *switches),
+        "example": Broker(program, logs / "example.log", *flags),
     }
-    stages = {name: Stage(name, commands, broker.address, logs) for name, broker in brokers.items()}
-    clients = {name: stage(JAVA) for name, stage in stages.items()}
+    launchers = {name: Launcher(name, commands, broker.address, logs) for name, broker in brokers.items()}
+    clients = {name: launcher(JAVA) for name, launcher in launchers.items()}
 
     print("partitions  what      records a second  processor time   (the example broker's over Kafka's)")
     for partitions in (1, 12):
@@ -55,7 +55,7 @@ def main():
                 clients[name].do("create", topic, partitions)
                 for what, measure in (("produce", produce), ("consume", consume)):
                     before = broker.process.processor_seconds()
-                    rate = measure(stages[name], topic, options)
+                    rate = measure(launchers[name], topic, options)
                     used = broker.process.processor_seconds() - before
                     # The first round is a warm-up.
                     if number:
@@ -69,22 +69,22 @@ def main():
             print(f"{'':22}{rate:,.0f} and {theirs:,.0f} a second, {used:.2f} and {they_used:.2f} s", flush=True)
 
 
-def produce(stage, topic, options):
+def produce(launcher, topic, options):
     words = ["--topic", topic, "--num-records", options.records, "--record-size", options.size, "--throughput", -1]
-    printed = tool(stage, PRODUCER, *words, "--bootstrap-server", stage.address)
+    printed = tool(launcher, PRODUCER, *words, "--bootstrap-server", launcher.address)
     return float(re.findall(r"([\d.]+) records/sec", printed)[-1])
 
 
-def consume(stage, topic, options):
+def consume(launcher, topic, options):
     words = ["--topic", topic, "--num-records", options.records, "--timeout", 60_000]
-    printed = tool(stage, CONSUMER, *words, "--bootstrap-server", stage.address)
+    printed = tool(launcher, CONSUMER, *words, "--bootstrap-server", launcher.address)
     # The last column excludes the time to join the group.
     return float(printed.splitlines()[-1].split(",")[-1])
 
 
-def tool(stage, program, *arguments):
+def tool(launcher, program, *arguments):
     """Runs a tool until it exits, and returns its output."""
-    process = stage.java(program, *arguments, options=OPTIONS)
+    process = launcher.java(program, *arguments, options=OPTIONS)
     printed, deadline = [], time.monotonic() + TOOL_SECONDS
     with suppress(Died):
         while True:

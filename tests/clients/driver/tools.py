@@ -28,9 +28,9 @@ CLASSES = {
 class Tools:
     """The tools, all in one process."""
 
-    def __init__(self, stage):
-        self._address, self._file = stage.address, stage.log("input")
-        self._process = stage.java("Tools")
+    def __init__(self, launcher):
+        self._address, self._file = launcher.address, launcher.log("input")
+        self._process = launcher.java("Tools")
 
     def run(self, command, input=()):
         """Runs a tool. Returns its output, followed by its exit code unless that is 0."""
@@ -52,22 +52,22 @@ class Tools:
         while (line := self._process.until(deadline)).startswith("| "):
             printed.append(line[2:])
         ending = [] if line == "exit 0" else [line]
-        return transcript.normal(printed, self._address) + ending
+        return transcript.normalize(printed, self._address) + ending
 
 
-def tools(report, broker, stage, records):
-    """Runs the steps of each transcript; with `records` it rewrites the transcript."""
-    run = Tools(stage).run
-    client = stage(JAVA)
+def tools(report, broker, launcher, is_recording):
+    """Runs the steps of each transcript; with `is_recording` it rewrites the transcript."""
+    run = Tools(launcher).run
+    client = launcher(JAVA)
     for path in sorted(TRANSCRIPTS.glob("*.txt")):
-        group = stage.group(JAVA, path.stem)
+        group = launcher.group(JAVA, path.stem)
         steps = transcript.read(path)
         for number, step in enumerate(steps):
             if step.mark == "%":
                 execute(step.command.split(), client, group)
                 continue
             printed = run(step.command, step.input)
-            if records:
+            if is_recording:
                 steps[number] = step._replace(output=printed)
             else:
                 changes = list(unified_diff(step.output, printed, lineterm="", n=0))[2:]
@@ -75,7 +75,7 @@ def tools(report, broker, stage, records):
                 report.check(f"{path.stem}: {step.command}", not changes, "\n     ".join(["", *changes]))
         for member in list(group.members):
             group.leave(member)
-        if records:
+        if is_recording:
             transcript.write(path, steps)
     client.quit()
 

@@ -54,7 +54,7 @@ def write(path, steps):
     path.write_text("\n".join(blocks))
 
 
-def normal(lines, address):
+def normalize(lines, address):
     """Normalizes a tool's output: replaces or removes what differs from run to run."""
     result = []
     # The formatters of the internal topics print records without a newline between them.

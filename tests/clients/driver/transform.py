@@ -6,19 +6,19 @@ from collections.abc import Iterable
 from client import Batch, Client, Failed
 from exactly_once import read_committed
 from kinds import Kind
+from launcher import Launcher
 from report import Report
-from stage import Stage
 
 PARTITIONS = 3
 
 
-def transform(report: Report, _broker: object, connect: Stage, kinds: Iterable[Kind]) -> None:
+def transform(report: Report, _broker: object, launcher: Launcher, kinds: Iterable[Kind]) -> None:
     for kind in kinds:
         for protocol in ("classic", "consumer"):
-            copy_once(report, connect, kind, protocol)
+            copy_once(report, launcher, kind, protocol)
 
 
-def copy_once(report: Report, connect: Stage, kind: Kind, protocol: str) -> None:
+def copy_once(report: Report, launcher: Launcher, kind: Kind, protocol: str) -> None:
     """Each transaction starts at the committed offsets, so the aborted and the fenced one must not move them."""
     name = f"{kind.name}-{protocol}"
     first = Batch(f"input-{name}", PARTITIONS, 0, 300, "record")
@@ -29,7 +29,7 @@ def copy_once(report: Report, connect: Stage, kind: Kind, protocol: str) -> None
         client.do("begin")
         client.do("copy", name, protocol, batch.topic, output, batch.count)
 
-    zombie, successor = connect(kind), connect(kind)
+    zombie, successor = launcher(kind), launcher(kind)
     for topic in (first.topic, output):
         zombie.do("create", topic, PARTITIONS)
     first.produced_by(zombie)

@@ -119,16 +119,16 @@ public final class Client {
     private void open(String transactionalId) {
         closeProducer();
         failure.set(null);
-        Map<String, Object> settings = new HashMap<>(Map.of(
+        Map<String, Object> configs = new HashMap<>(Map.of(
             "bootstrap.servers", broker,
             "enable.idempotence", true,
             "max.in.flight.requests.per.connection", 5,
             "batch.size", 4096,
             "reconnect.backoff.max.ms", 200));
         if (!transactionalId.equals("-")) {
-            settings.put("transactional.id", transactionalId);
+            configs.put("transactional.id", transactionalId);
         }
-        producer = new KafkaProducer<>(settings, new StringSerializer(), new StringSerializer());
+        producer = new KafkaProducer<>(configs, new StringSerializer(), new StringSerializer());
         if (!transactionalId.equals("-")) {
             producer.initTransactions();
         }

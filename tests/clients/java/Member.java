@@ -24,7 +24,7 @@ public final class Member {
     private final boolean isClassic;
     private final KafkaConsumer<String, String> consumer;
 
-    private Member(String group, String protocol, String broker, List<String> settings) {
+    private Member(String group, String protocol, String broker, List<String> configs) {
         this.broker = broker;
         this.isClassic = protocol.equals("classic");
         Map<String, Object> all = new HashMap<>(Map.of(
@@ -32,8 +32,8 @@ public final class Member {
             "group.id", group,
             "group.protocol", protocol,
             "auto.offset.reset", "earliest"));
-        for (String setting : settings) {
-            String[] pair = setting.split("=", 2);
+        for (String config : configs) {
+            String[] pair = config.split("=", 2);
             all.put(pair[0], pair[1]);
         }
         this.consumer = new KafkaConsumer<>(all, new StringDeserializer(), new StringDeserializer());
@@ -81,8 +81,8 @@ public final class Member {
     }
 
     public static void main(String[] arguments) throws IOException {
-        List<String> settings = Arrays.asList(arguments).subList(3, arguments.length);
-        Member member = new Member(arguments[0], arguments[1], arguments[2], settings);
+        List<String> configs = Arrays.asList(arguments).subList(3, arguments.length);
+        Member member = new Member(arguments[0], arguments[1], arguments[2], configs);
         BufferedReader commands = new BufferedReader(new InputStreamReader(System.in));
         for (String line = commands.readLine(); line != null && !line.equals("quit"); line = commands.readLine()) {
             try {

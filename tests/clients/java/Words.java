@@ -23,26 +23,26 @@ public final class Words {
             .toStream()
             .mapValues((word, count) -> word + "=" + count)
             .to("counts-" + guarantee);
-        Properties settings = new Properties();
-        settings.put("bootstrap.servers", broker);
-        settings.put("application.id", "words-" + guarantee);
-        settings.put("processing.guarantee", guarantee);
-        settings.put("state.dir", directory.toString());
-        settings.put("default.key.serde", Serdes.String().getClass());
-        settings.put("default.value.serde", Serdes.String().getClass());
-        settings.put("statestore.cache.max.bytes", 0);
-        settings.put("commit.interval.ms", 200);
-        settings.put("group.protocol", protocol);
+        Properties configs = new Properties();
+        configs.put("bootstrap.servers", broker);
+        configs.put("application.id", "words-" + guarantee);
+        configs.put("processing.guarantee", guarantee);
+        configs.put("state.dir", directory.toString());
+        configs.put("default.key.serde", Serdes.String().getClass());
+        configs.put("default.value.serde", Serdes.String().getClass());
+        configs.put("statestore.cache.max.bytes", 0);
+        configs.put("commit.interval.ms", 200);
+        configs.put("group.protocol", protocol);
         if (protocol.equals("classic")) {
             // An instance that was killed is removed this soon. In a streams group the broker decides that.
-            settings.put("session.timeout.ms", 6000);
-            settings.put("heartbeat.interval.ms", 500);
+            configs.put("session.timeout.ms", 6000);
+            configs.put("heartbeat.interval.ms", 500);
         } else {
             // The broker passes it to the other members; nothing connects to it.
-            settings.put("application.server", "127.0.0.1:" + (1 + ProcessHandle.current().pid() % 65535));
+            configs.put("application.server", "127.0.0.1:" + (1 + ProcessHandle.current().pid() % 65535));
         }
         Topology topology = builder.build();
-        KafkaStreams streams = new KafkaStreams(topology, settings);
+        KafkaStreams streams = new KafkaStreams(topology, configs);
         topology.describe().toString().lines().forEach(line -> System.out.println("topology " + line));
         streams.setStateListener((now, before) -> {
             if (now == KafkaStreams.State.RUNNING) {

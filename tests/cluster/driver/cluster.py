@@ -123,10 +123,10 @@ class Cluster:
             self.tool("leader-election", "--election-type", "preferred", "--path-to-json-file", file)
         wait(f"{replicas[0]} leads {topics}", lambda: all(it.leader == replicas[0] for it in states()))
 
-    def lead(self, leader: Broker, *topics: str) -> None:
+    def move_leadership(self, leader: Broker, *topics: str) -> None:
         self.reassign([leader.id, *(broker.id for broker in self.brokers if broker is not leader)], *topics)
 
-    def progress(self, *clients: str) -> None:
+    def await_progress(self, *clients: str) -> None:
         """Waits until each of these clients has processed more records."""
         for name, before in [(name, self.load.done(name)) for name in clients]:
             wait(f"{name} makes progress", lambda name=name, before=before: self.load.done(name) > before + 20)

@@ -36,7 +36,7 @@ def write_script(path: Path, command: list[str]) -> None:
     path.chmod(0o755)
 
 
-def start_again(broker: Broker) -> None:
+def restart(broker: Broker) -> None:
     """Restarts the broker as a child of this process, so that it ends with the cluster."""
     if broker.process.running():
         print(f"Broker {broker.id} is still running, as process {broker.process.pid}", flush=True)
@@ -54,7 +54,7 @@ def run(directory: Path, program: Path) -> None:
     (directory / "bin").mkdir()
     for name, tool in java.TOOLS.items():
         write_script(directory / "bin" / f"kafka-{name}.sh", java.command(tool, level="warn"))
-    signal.signal(signal.SIGUSR1, lambda *_: start_again(first))
+    signal.signal(signal.SIGUSR1, lambda *_: restart(first))
     write_script(directory / "bin" / f"broker-{first.id}", ["sh", "-c", f"kill -USR1 {os.getpid()}"])
     print(SUGGESTIONS.format(directory=directory, kafka=kafka, first=first, second=second), flush=True)
     while True:

@@ -77,10 +77,10 @@ def wipe(_: Cluster, broker: Broker, rng: random.Random) -> None:
 def cut_link(cluster: Cluster, broker: Broker, rng: random.Random) -> None:
     """Partitions two brokers. Both still reach the controller and clients, so only the leader can shrink the ISR."""
     other = rng.choice([it for it in cluster.brokers if it is not broker])
-    cluster.lead(broker, "numbers")
+    cluster.move_leadership(broker, "numbers")
     cluster.site.network.cut = {(broker.id, other.id), (other.id, broker.id)}
     wait("an ISR shrinks", lambda: any(other.id not in it.isr for it in cluster.metadata().of("numbers").values()))
-    cluster.progress("producer")
+    cluster.await_progress("producer")
     cluster.site.network.cut = set()
 
 
@@ -93,7 +93,7 @@ def fail_over(cluster: Cluster, _: Broker, rng: random.Random) -> None:
     broker = rng.choice([it for it in cluster.brokers if isinstance(it, ExampleBroker)])
     if error := wire.set_topic_config(broker.port, "numbers", "retention.ms", rng.randrange(10**9, 10**10), seconds=25):
         raise Died(f"broker {broker.id} responds to a forwarded request with the error {error}")
-    cluster.progress("producer", "copier")
+    cluster.await_progress("producer", "copier")
     if is_killed:
         restart(controller)
     else:
@@ -115,16 +115,16 @@ def faults(report: Report, cluster: Cluster, count: int, seed: int) -> None:
     load("copy", "copier", "numbers", "numbers-copied", "session.timeout.ms=15000")
     kinds, remaining = FAULTS + [fail_over] * (2 if len(cluster.controllers) > 1 else 0), []
     for number in range(1, count + 1):
-        cluster.progress("producer", "copier")
+        cluster.await_progress("producer", "copier")
         remaining = remaining or rng.sample(kinds, len(kinds))
         # Kafka's broker is slow to start, so it has fewer faults.
         fault, broker = remaining.pop(), rng.choices(cluster.brokers, [1, 3, 3])[0]
         if rng.random() < 0.5:
-            cluster.lead(broker, "numbers", "numbers-copied", "updated", *INTERNAL)
+            cluster.move_leadership(broker, "numbers", "numbers-copied", "updated", *INTERNAL)
         print(f"     {number}: {fault.__name__}{'' if fault is fail_over else f' {broker.id}'}", flush=True)
         fault(cluster, broker, rng)
         cluster.await_in_sync()
-    cluster.progress("producer", "copier")
+    cluster.await_progress("producer", "copier")
     check_records(report, cluster, "numbers-copied", stop_producer(report, cluster, "producer", "numbers"))
     load("stop", "copier")
     updates = int(load("stop", "updates")["done"])
@@ -145,7 +145,7 @@ def shutdowns(report: Report, cluster: Cluster) -> None:
     _, first, second = cluster.brokers
     cluster.create("interrupted")
     cluster.load("produce", "producer", "interrupted")
-    cluster.progress("producer")
+    cluster.await_progress("producer")
 
     moves = first.logged().count(MOVING)
     for controller in cluster.controllers:
@@ -218,7 +218,7 @@ def checker(report: Report, cluster: Cluster) -> None:
     counts = []
     for topic in ("unreplicated", "twice", "twice"):
         load("produce", "producer", topic)
-        cluster.progress("producer")
+        cluster.await_progress("producer")
         counts.append(int(load("stop", "producer")["done"]))
     found = violations(max(counts[1:]), load.read("twice"))
     report.check("the checker finds records that were written twice", any("duplicated" in it for it in found), found)

@@ -82,12 +82,12 @@ def metadata(report: Report, cluster: Cluster) -> None:
     cluster.tool("configs", "--alter", "--topic", "described", "--add-config", "max.message.bytes=70000", via=second)
     defaults = "--entity-type", "brokers", "--entity-default"
     cluster.tool("configs", "--alter", *defaults, "--add-config", "log.cleaner.min.cleanable.ratio=0.4", via=first)
-    cluster.site.network.administered = first.id
+    cluster.site.network.admin_target = first.id
     try:
         refusal = cluster.tool("configs", "--alter", *defaults, "--add-config", "log.retention.ms=soon", via=first)
     except Failed as error:
         refusal = str(error)
-    cluster.site.network.administered = None
+    cluster.site.network.admin_target = None
     report.check("an invalid broker config is not forwarded", "Invalid value soon" in refusal, refusal)
     wire.metadata(second.port, create="automatic")
     created = wait("a topic is created automatically", lambda: cluster.await_in_sync().of("automatic"))
@@ -95,9 +95,9 @@ def metadata(report: Report, cluster: Cluster) -> None:
     report.check("each broker has the same Metadata", len(cluster.await_in_sync().of("described")) == 5)
 
     def only_via(broker: Broker, tool: str, *arguments: object) -> str:
-        cluster.site.network.administered = broker.id
+        cluster.site.network.admin_target = broker.id
         output = cluster.tool(tool, *arguments, via=broker)
-        cluster.site.network.administered = None
+        cluster.site.network.admin_target = None
         return output
 
     def finalized(output: str) -> list[str]:

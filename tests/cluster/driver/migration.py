@@ -41,7 +41,7 @@ def migration(report: Report, cluster: Cluster) -> None:
         load("consume", protocol, "compressed", f"group.protocol={protocol}")
     load("begin", "open", "pending", OPEN_RECORDS)
     clients = ("updates", "producer", "copier", *members)
-    cluster.progress("trimmer", *clients)
+    cluster.await_progress("trimmer", *clients)
     trimmed = int(load("stop", "trimmer")["done"])
     offsets = {"version": 1, "partitions": [{"topic": "trimmed", "partition": 0, "offset": DELETED_RECORDS}]}
     cluster.tool("delete-records", "--offset-json-file", cluster.json_file(offsets))
@@ -51,7 +51,7 @@ def migration(report: Report, cluster: Cluster) -> None:
     def check_placement(what: str, brokers: list[Broker]) -> None:
         holders = {broker for it in cluster.await_in_sync().partitions.values() for broker in it.replicas}
         report.check(f"{what}: they hold all replicas", holders <= {broker.id for broker in brokers}, holders)
-        cluster.progress(*clients)
+        cluster.await_progress(*clients)
         values = [value for _, _, value in load.read("trimmed")]
         report.check("the log start offset is kept", values == list(range(DELETED_RECORDS, trimmed)), values[:3])
         report.check("the open transaction is not visible", not load.read("pending"))
@@ -65,7 +65,7 @@ def migration(report: Report, cluster: Cluster) -> None:
     cluster.tool("cluster", "unregister", "--id", kafka.id)
     cluster.create("later")
     load("produce", "later", "later")
-    cluster.progress("later", *clients)
+    cluster.await_progress("later", *clients)
     later = stop_producer(report, cluster, "later", "later")
     check_replicas(report, cluster, "later")
 

@@ -14,10 +14,10 @@ def leaders(report: Report, cluster: Cluster) -> None:
     cluster.create("led")
     cluster.load("produce", "producer", "led", "compression.type=lz4")
     for leader in (first, kafka, second, kafka):
-        cluster.lead(leader, "led")
-        cluster.progress("producer")
+        cluster.move_leadership(leader, "led")
+        cluster.await_progress("producer")
 
-    cluster.lead(first, "led")
+    cluster.move_leadership(first, "led")
     first.stop()
     others = [broker for broker in cluster.brokers if broker is not first]
     report.check("SIGTERM: the shutdown is controlled", "PendingControlledShutdown" in first.logged())
@@ -25,7 +25,7 @@ def leaders(report: Report, cluster: Cluster) -> None:
     cluster.brokers = others
     led = cluster.metadata().of("led").values()
     report.check("other brokers lead", all(it.leader in (kafka.id, second.id) and len(it.isr) == 2 for it in led), led)
-    cluster.progress("producer")
+    cluster.await_progress("producer")
     first.start()
     first.wait_started()
     cluster.brokers = [kafka, first, second]
@@ -45,8 +45,8 @@ def coordinators(report: Report, cluster: Cluster) -> None:
         load("consume", protocol, "input", f"group.protocol={protocol}")
     load("copy", "copier", "input", "copied", "group.protocol=consumer")
     clients = (*members, "copier")
-    cluster.progress(*clients)
-    cluster.lead(kafka, *INTERNAL)
+    cluster.await_progress(*clients)
+    cluster.move_leadership(kafka, *INTERNAL)
 
     def identities() -> list[tuple[str, str]]:
         return [(status["member"], status["epoch"]) for status in (load("status", name) for name in members)]
@@ -57,8 +57,8 @@ def coordinators(report: Report, cluster: Cluster) -> None:
         load("begin", name, "pending", OPEN_RECORDS)
         wait("the transaction is open", lambda name=name: load.done(name))
         before = identities()
-        cluster.lead(leader, *INTERNAL)
-        cluster.progress(*clients)
+        cluster.move_leadership(leader, *INTERNAL)
+        cluster.await_progress(*clients)
         kind = "Kafka's broker" if leader is kafka else "an example broker"
         report.check(f"moved to {kind}, members keep their ids and epochs", identities() == before, identities())
         if leader is not kafka:
@@ -90,12 +90,12 @@ def streams(report: Report, cluster: Cluster) -> None:
     load("streams", "application", "source", "sink", cluster.site.directory / "streams")
 
     def members_after_move(leader: Broker) -> set[str]:
-        cluster.lead(leader, *INTERNAL)
-        cluster.progress("application")
+        cluster.move_leadership(leader, *INTERNAL)
+        cluster.await_progress("application")
         described = cluster.tool("streams-groups", "--describe", "--group", "application", "--members")
         return {line.split()[1] for line in described.splitlines() if line.startswith("application ")}
 
-    cluster.progress("application")
+    cluster.await_progress("application")
     members = [members_after_move(leader) for leader in (kafka, first, second, kafka)]
     holds = members[0] and all(it == members[0] for it in members)
     report.check("a streams group moves to example brokers and back, and keeps its member", holds, members)
@@ -113,14 +113,14 @@ def racks(report: Report, cluster: Cluster) -> None:
         load("produce", "producer", topic)
         load("consume", topic, topic, f"client.rack={follower.rack}", "group.protocol=consumer")
         wait("the replica is chosen", lambda it=topic, to=follower: load("status", it).get("replica") == str(to.id))
-        cluster.progress(topic)
+        cluster.await_progress(topic)
         holds = load("status", topic)["replica"] == str(follower.id)
         report.check(f"leader {leader.id} lets a consumer read from follower {follower.id} in its rack", holds)
         load("stop", "producer")
         if follower is not second:
             load("stop", topic)
 
-    cluster.lead(first, "__consumer_offsets")
+    cluster.move_leadership(first, "__consumer_offsets")
     before = int(load("status", topic)["epoch"])
     second.stop()
     second.rack = "another-rack"
@@ -141,7 +141,7 @@ def recreation(report: Report, cluster: Cluster) -> None:
     # An idempotent producer keeps its sequences for the new topic, and can then be out of order for ever.
     load("produce", "recreated", "recreated", "enable.idempotence=false")
     load("consume", "reader", "recreated")
-    cluster.progress("steady", "reader")
+    cluster.await_progress("steady", "reader")
     old = first.log_directory("recreated", cluster.topic_ids()["recreated"], 0)
     report.check("the lagging broker has a log of the old topic", old.exists())
 
@@ -163,7 +163,7 @@ def recreation(report: Report, cluster: Cluster) -> None:
     wait("the old log is deleted", lambda: not old.exists())
     cluster.await_in_sync()
     sent = int(load("status", "recreated")["sent"])
-    cluster.progress("steady", "recreated", "reader")
+    cluster.await_progress("steady", "recreated", "reader")
     later = follower_fetches()
     pairs = zip(fetches, later, strict=True)
     holds = all(then["incremental"] < now["incremental"] and then["full"] == now["full"] for then, now in pairs)

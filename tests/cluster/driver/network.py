@@ -13,7 +13,7 @@ class Network:
         # The partitioned (sender id, receiver id) pairs. Their bytes are held back, as if packets were dropped.
         self.cut: set[tuple[int, int]] = set()
         # An admin client picks any broker. If this id is set, all other nodes close admin connections.
-        self.administered: int | None = None
+        self.admin_target: int | None = None
         self._loop = asyncio.new_event_loop()
         self._servers: list[asyncio.Server] = []
         self._relays: set[asyncio.Task[None]] = set()
@@ -38,7 +38,7 @@ class Network:
             # The length, API key, version, correlation id and client id of the first request.
             header = await reader.readexactly(14)
             client_id = await reader.readexactly(max(int.from_bytes(header[12:], "big", signed=True), 0))
-            if client_id.startswith(b"adminclient") and self.administered not in (None, node):
+            if client_id.startswith(b"adminclient") and self.admin_target not in (None, node):
                 return
             sender = SENDER.match(client_id.decode(errors="replace"))
             link = (int(sender[1]) if sender else -1, node)

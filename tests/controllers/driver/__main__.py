@@ -64,27 +64,27 @@ def main():
         # The example's snapshots hold raw records, not a metadata image, so it takes none among Kafka's controllers.
         alone = partial(kind, snapshot_records=SNAPSHOT_RECORDS)
 
-    def take(steps, first, others, contact, *more):
+    def run_scenario(steps, voter_kind, voter_count, contact, *more):
         """Runs a scenario with `voter_count` initial voters of `voter_kind`, and one node for each kind in `more`."""
         name = steps.__name__
         if not name.startswith(options.only):
             return
         with scenario(name) as directory:
-            node_identities = identities(range(1, others + len(more) + 1))
+            node_identities = identities(range(1, voter_count + len(more) + 1))
             cluster = new_uuid()
-            known = contact(node_identities[:others] if contact is bootstrap else node_identities)
+            known = contact(node_identities[:voter_count] if contact is bootstrap else node_identities)
             nodes = [
                 kind(cluster, identity, directory / f"node-{identity.id}", known)
-                for kind, identity in zip([first] * others + list(more), node_identities, strict=True)
+                for kind, identity in zip([voter_kind] * voter_count + list(more), node_identities, strict=True)
             ]
-            steps(report, Cluster(directory, nodes[:others]), *nodes[others:])
+            steps(report, Cluster(directory, nodes[:voter_count]), *nodes[voter_count:])
 
-    take(membership, alone, 3, bootstrap, alone)
-    take(mixed, KafkaController, 3, bootstrap, kind)
-    take(leads, KafkaController, 2, bootstrap, kind, KafkaController)
-    take(upgraded, KafkaController, 2, static, kind)
-    take(upgraded_alone, alone, 3, static)
-    take(observer, KafkaController, 3, bootstrap)
+    run_scenario(membership, alone, 3, bootstrap, alone)
+    run_scenario(mixed, KafkaController, 3, bootstrap, kind)
+    run_scenario(leads, KafkaController, 2, bootstrap, kind, KafkaController)
+    run_scenario(upgraded, KafkaController, 2, static, kind)
+    run_scenario(upgraded_alone, alone, 3, static)
+    run_scenario(observer, KafkaController, 3, bootstrap)
     report.close()
     return 1 if report.failed else 0
 

@@ -6,7 +6,7 @@ from cluster import wait
 
 def resign_if_leader(cluster, tested):
     """Restarts the tested node while it is the leader, because as a leader it writes no metadata."""
-    while (quorum := cluster.once("there is a leader", lambda quorum: True)).leader == tested.id:
+    while (quorum := cluster.await_quorum("there is a leader", lambda quorum: True)).leader == tested.id:
         tested.stop()
         cluster.restart(tested.id)
     return quorum
@@ -25,7 +25,7 @@ def same_log(report, cluster, tested, state):
     """Checks that the tested node's log equals the leader's, up to the high watermark or its own log end offset."""
     for _ in range(3):
         cluster.write()
-    quorum = cluster.caught_up(tested.id)
+    quorum = cluster.await_caught_up(tested.id)
     logs = tested.metadata, cluster.nodes[quorum.leader].metadata
     upto = min(quorum.high_watermark, quorum.ends[tested.id])
     report.check(
@@ -45,7 +45,7 @@ def learns_endpoint(report, cluster, moved):
     report.check(f"the leader learns where voter {moved.id} is now", directory == moved.identity.directory, status)
 
 
-def knows(report, tested, what, condition):
+def check_status(report, tested, what, condition):
     """Waits until the tested node's own status meets the condition, if the node reports a status."""
     if tested.status():
         report.check(f"the tested node reports that {what}", wait(what, lambda: condition(tested.status())))

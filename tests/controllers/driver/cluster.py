@@ -40,7 +40,7 @@ class Cluster:
         self.id = nodes[0].cluster
         addresses = [node.identity.address for node in nodes]
         # Whether controllers register with the leader.
-        self._is_kafkas = all(node.registers for node in nodes)
+        self._uses_registration = all(node.registers for node in nodes)
         self._addresses = addresses
         self._written = 0
         self.tool = QuorumTool(addresses)
@@ -55,7 +55,7 @@ class Cluster:
         for node in self.nodes.values():
             node.start()
         for node in self.nodes.values():
-            node.started()
+            node.await_started()
         return wait("a leader is elected", self.quorum)
 
     def join(self, node):
@@ -66,16 +66,16 @@ class Cluster:
     def add(self, node):
         """Starts a node that is formatted."""
         node.start()
-        node.started()
+        node.await_started()
         self.nodes[node.id] = node
-        if self._is_kafkas and not node.registers:
+        if self._uses_registration and not node.registers:
             self.admin.register(node.identity)
 
     def restart(self, id):
         node = self.nodes[id]
         node.start()
-        node.started()
-        self.caught_up(id)
+        node.await_started()
+        self.await_caught_up(id)
 
     def write(self, **size):
         """Writes a new value to the metadata log, and waits until it is committed."""
@@ -100,7 +100,7 @@ class Cluster:
         except Refused:
             return None
 
-    def once(self, what, condition, seconds=WAIT_SECONDS):
+    def await_quorum(self, what, condition, seconds=WAIT_SECONDS):
         """The leader's description of the quorum, once it meets the condition."""
 
         def described_quorum():
@@ -109,7 +109,7 @@ class Cluster:
 
         return wait(what, described_quorum, seconds)
 
-    def caught_up(self, id):
+    def await_caught_up(self, id):
         """Waits until a replica has fetched since this was called and has what was committed by then."""
         now = time.time() * 1000
         target = wait("the leader responds", self.quorum).high_watermark
@@ -117,7 +117,7 @@ class Cluster:
         def has(quorum):
             return quorum.ends.get(id, -1) >= target and quorum.fetched[id] >= now
 
-        return self.once(f"node {id} has the log up to {target}", has)
+        return self.await_quorum(f"node {id} has the log up to {target}", has)
 
     def other(self, *ids):
         """Returns a node whose id is not in `ids`."""

@@ -17,7 +17,7 @@ class Dump:
     leaders: list
     voter_sets: list
     # Whether the output has a snapshot header and a snapshot footer.
-    ends: bool
+    has_header_and_footer: bool
 
 
 def dump(*files):
@@ -28,5 +28,5 @@ def dump(*files):
         sorted(voter["voterId"] for voter in json.loads(record)["voters"])
         for record in re.findall(r"KRaftVoters:? (\{.*\})", printed)
     ]
-    ends = "SnapshotHeader" in printed and "SnapshotFooter" in printed
-    return Dump(len(valid), valid.count("false"), leaders, voter_sets, ends)
+    has_header_and_footer = "SnapshotHeader" in printed and "SnapshotFooter" in printed
+    return Dump(len(valid), valid.count("false"), leaders, voter_sets, has_header_and_footer)

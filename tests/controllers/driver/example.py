@@ -25,26 +25,26 @@ class ExampleController(Node):
     registers = False
 
     # Its fetch timeout is shorter than that of Kafka's followers, so it is ready to vote when they start an election.
-    switches = ["--fetch-timeout", "1500"]
+    flags = ["--fetch-timeout", "1500"]
 
     def __init__(self, program, *arguments, snapshot_records=0):
         super().__init__(*arguments)
         contact = arguments[-1]
         self._program = program
         self._command = [program, "--id", self.id, "--data-dir", self.data, "--listener", LISTENER]
-        self._command += [contact.switch, contact.value, "--snapshot-records", snapshot_records, *self.switches]
-        self._first = []
+        self._command += [contact.flag, contact.value, "--snapshot-records", snapshot_records, *self.flags]
+        self._format_flags = []
 
     def format(self, initial=()):
         """Only sets flags: the node formats its directory at its first start."""
-        self._first = ["--cluster-id", self.cluster]
+        self._format_flags = ["--cluster-id", self.cluster]
         if initial:
-            self._first += ["--initial-controllers", ",".join(identity.initial for identity in initial)]
+            self._format_flags += ["--initial-controllers", ",".join(identity.initial for identity in initial)]
 
     def start(self):
-        command = [str(word) for word in [*self._command, "--listen", self.identity.address, *self._first]]
+        command = [str(word) for word in [*self._command, "--listen", self.identity.address, *self._format_flags]]
         self._process = Process(f"node {self.id}", command, self.log, logged=True)
-        self._first = []
+        self._format_flags = []
 
     def fill(self, cluster):
         """Writes records until there are snapshots. `--load` checks that each record is on each node."""
@@ -58,7 +58,7 @@ class ExampleController(Node):
         """From its next start on the node adds itself to the voters."""
         self._command.append("--auto-join")
 
-    def started(self):
+    def await_started(self):
         self._await(r"^listening on ")
         self._read_directory_id()
 

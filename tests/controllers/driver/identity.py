@@ -39,12 +39,12 @@ class Contact:
     """How a node finds the others: as a property of Kafka's, and as a flag of the example."""
 
     config: str
-    switch: str
+    flag: str
     value: str
 
     @property
     def static(self):
-        return self.switch == "--voters"
+        return self.flag == "--voters"
 
 
 def bootstrap(identities):

@@ -24,13 +24,13 @@ class ToolFailed(Exception):
 def install():
     """Installs Kafka 4.4.0 and compiles the one program of ours that uses it."""
     pom = HERE / "java" / "pom.xml"
-    if not _brought(pom):
+    if not _is_installed(pom):
         run("mvn", "-B", "-q", "-f", str(pom), "dependency:build-classpath", f"-Dmdep.outputFile={CLASSPATH}")
     source = HERE / "java" / "Quorum.java"
     run("javac", "-Xlint:all,-processing", "-Werror", "-cp", CLASSPATH.read_text(), "-d", str(CLASSES), str(source))
 
 
-def _brought(pom):
+def _is_installed(pom):
     if not CLASSPATH.exists() or CLASSPATH.stat().st_mtime < pom.stat().st_mtime:
         return False
     return all(Path(jar).exists() for jar in CLASSPATH.read_text().split(":"))

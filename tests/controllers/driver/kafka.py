@@ -55,7 +55,7 @@ class KafkaController(Node):
         """From its next start on the node starts no election."""
         self._write_properties({"controller.quorum.election.timeout.ms": 60_000 if is_delayed else 1_000})
 
-    def started(self):
+    def await_started(self):
         """Waits until the node logs that it has started."""
         deadline = time.monotonic() + START_SECONDS
         while self.log.read_text(errors="replace").count(STARTED) == self._starts_before:

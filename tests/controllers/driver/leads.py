@@ -1,7 +1,7 @@
 """The tested node is elected by two of Kafka's controllers. They follow it, and take over when it stops."""
 
 import metadata
-from checks import knows, learns_endpoint, same_log, same_snapshot
+from checks import check_status, learns_endpoint, same_log, same_snapshot
 from cluster import wait
 
 
@@ -9,7 +9,7 @@ def leads(report, cluster, tested, new_node):
     cluster.start(later=[tested])
     leader = cluster.snapshot()
     cluster.add(tested)
-    cluster.caught_up(tested.id)
+    cluster.await_caught_up(tested.id)
     same_snapshot(report, leader, tested)
     first, second = is_elected(report, cluster, tested)
     is_followed(report, cluster, tested, first, second)
@@ -19,7 +19,7 @@ def leads(report, cluster, tested, new_node):
     new_node.kill()
     cluster.admin.remove(new_node.identity)
     first, second = is_elected(report, cluster, tested)
-    forgets(report, cluster, tested, first, second)
+    truncates_voter_set(report, cluster, tested, first, second)
     cluster.stop()
 
 
@@ -30,11 +30,11 @@ def is_elected(report, cluster, tested):
     second = next(cluster.nodes[id] for id in before.voters if id not in (first.id, tested.id))
     second.stop()
     second.delay_elections()
-    cluster.caught_up(tested.id)
+    cluster.await_caught_up(tested.id)
     first.kill()
     second.start()
-    second.started()
-    after = cluster.once("the tested node leads", lambda quorum: quorum.leader == tested.id)
+    second.await_started()
+    after = cluster.await_quorum("the tested node leads", lambda quorum: quorum.leader == tested.id)
     report.check(
         "a controller of Kafka's elects the tested node",
         after.epoch > before.epoch and after.voters == before.voters,
@@ -46,7 +46,7 @@ def is_elected(report, cluster, tested):
 def is_followed(report, cluster, tested, first, second):
     """Kafka's controllers follow the tested node. The killed one may have a longer log, which it truncates."""
     cluster.restart(first.id)
-    cluster.caught_up(second.id)
+    cluster.await_caught_up(second.id)
     status = cluster.tool.status()
     report.check("Kafka's tool sees the tested node lead", status.leader == tested.id, status)
     report.check("in a quorum of three", len(status.voters) == 3 and not status.observers, status)
@@ -62,11 +62,11 @@ def serves_a_new_node(report, cluster, tested, new_node):
     """A controller without a log gets the snapshot that the tested node got, and adds itself to the voters."""
     new_node.enable_auto_join()
     cluster.join(new_node)
-    quorum = cluster.once("the new node is a voter", lambda quorum: new_node.id in quorum.voters)
+    quorum = cluster.await_quorum("the new node is a voter", lambda quorum: new_node.id in quorum.voters)
     report.check(
         "a controller of Kafka's adds itself", quorum.voters[new_node.id] == new_node.identity.directory, quorum
     )
-    quorum = cluster.caught_up(new_node.id)
+    quorum = cluster.await_caught_up(new_node.id)
     same_snapshot(report, tested, new_node)
     difference = metadata.difference(new_node.metadata, tested.metadata, quorum.high_watermark)
     report.check("it has the tested node's log", not difference, difference)
@@ -79,10 +79,10 @@ def serves_a_new_node(report, cluster, tested, new_node):
 def changes_voters(report, cluster, tested, second):
     output = cluster.tool.remove(second.identity)
     report.check("the tested node removes a controller of Kafka's", output.startswith("Removed"), output)
-    cluster.once("the removed controller is an observer", lambda quorum: second.id in quorum.observers)
+    cluster.await_quorum("the removed controller is an observer", lambda quorum: second.id in quorum.observers)
     output = cluster.tool.add(second.properties)
     report.check("and adds it again", output.startswith("Added"), output)
-    quorum = cluster.caught_up(second.id)
+    quorum = cluster.await_caught_up(second.id)
     report.check("as the voter it was", quorum.voters.get(second.id) == second.identity.directory, quorum)
     difference = metadata.difference(second.metadata, tested.metadata, quorum.high_watermark)
     report.check("with the tested node's log", not difference, difference)
@@ -91,18 +91,18 @@ def changes_voters(report, cluster, tested, second):
 def resigns(report, cluster, tested):
     before = cluster.quorum()
     tested.stop()
-    after = cluster.once("another leads", lambda quorum: quorum.leader != tested.id)
+    after = cluster.await_quorum("another leads", lambda quorum: quorum.leader != tested.id)
     report.check("when the tested node ends a controller of Kafka's takes over", after.epoch > before.epoch, after)
     cluster.write()
     cluster.restart(tested.id)
     same_log(report, cluster, tested, "a leader that came back")
 
 
-def forgets(report, cluster, tested, first, second):
+def truncates_voter_set(report, cluster, tested, first, second):
     """The tested node truncates a voter set that only it has written, when it finds that the log has diverged."""
     first.delay_elections(False)
     cluster.restart(first.id)
-    cluster.caught_up(second.id)
+    cluster.await_caught_up(second.id)
     before = cluster.quorum()
     admin = cluster.another_admin()
     admin.quorum()
@@ -117,10 +117,10 @@ def forgets(report, cluster, tested, first, second):
     for node in (first, second):
         node.start()
     for node in (first, second):
-        node.started()
-    after = cluster.once("another leads", lambda quorum: quorum.epoch > before.epoch)
+        node.await_started()
+    after = cluster.await_quorum("another leads", lambda quorum: quorum.epoch > before.epoch)
     report.check("the uncommitted voter set has no effect", after.voters == before.voters, after)
     cluster.write()
     cluster.restart(tested.id)
-    knows(report, tested, "the voters are the old ones", lambda own: own.voters == sorted(before.voters))
+    check_status(report, tested, "the voters are the old ones", lambda own: own.voters == sorted(before.voters))
     same_log(report, cluster, tested, "a leader with an unreplicated record")

@@ -14,22 +14,22 @@ from ports import free_ports
 
 def membership(report, cluster, new_node):
     cluster.start()
-    described(report, cluster)
+    describe_quorum(report, cluster)
     new_node.fill(cluster)
     cluster.join(new_node)
-    observed(report, cluster, new_node)
-    refused(report, cluster, new_node)
-    added(report, cluster, new_node)
-    removed(report, cluster, new_node)
+    check_observer(report, cluster, new_node)
+    invalid_voter_changes(report, cluster, new_node)
+    add_voter(report, cluster, new_node)
+    remove_voter(report, cluster, new_node)
     second = leader_dies(report, cluster)
     last = leader_removed(report, cluster)
     for id in last.voters:
-        cluster.caught_up(id)
+        cluster.await_caught_up(id)
     cluster.stop()
-    written(report, cluster, [second.leader, last.leader], last)
+    check_log_files(report, cluster, [second.leader, last.leader], last)
 
 
-def described(report, cluster):
+def describe_quorum(report, cluster):
     identities = {id: node.identity for id, node in cluster.nodes.items()}
     status = cluster.tool.status()
     report.check("the tool prints the cluster's id", status.cluster == cluster.id, status)
@@ -43,7 +43,7 @@ def described(report, cluster):
         "and endpoint", status.endpoints == {id: [identity.endpoint] for id, identity in identities.items()}, status
     )
     report.check("no observers", not status.observers, status)
-    agree(report, cluster, status.leader, status.epoch, status.voters)
+    check_statuses(report, cluster, status.leader, status.epoch, status.voters)
     rows = cluster.tool.replication()
     roles = {id: row.role for id, row in rows.items()}
     expected = {id: "Leader" if id == status.leader else "Follower" for id in identities}
@@ -56,15 +56,15 @@ def described(report, cluster):
     )
 
 
-def observed(report, cluster, new_node):
-    cluster.once("the new node is an observer", lambda quorum: new_node.id in quorum.observers)
-    cluster.caught_up(new_node.id)
+def check_observer(report, cluster, new_node):
+    cluster.await_quorum("the new node is an observer", lambda quorum: new_node.id in quorum.observers)
+    cluster.await_caught_up(new_node.id)
     row = cluster.tool.replication().get(new_node.id)
     report.check("the new node is in the table as an observer", row and row.role == "Observer", row)
     report.check("with its directory", row and row.directory == new_node.identity.directory, row)
 
 
-def refused(report, cluster, new_node):
+def invalid_voter_changes(report, cluster, new_node):
     """Checks that invalid voter changes fail with the same errors as in Kafka, and leave the voters unchanged."""
     before = cluster.quorum()
     voter = cluster.nodes[before.leader].identity
@@ -106,11 +106,11 @@ def refused(report, cluster, new_node):
             report.fail(f"{what} is refused", "it was done")
         except Refused as refusal:
             report.check(f"{what} is refused: {error}", refusal.error == error, refusal)
-    after = cluster.once("the leader responds", lambda quorum: True)
+    after = cluster.await_quorum("the leader responds", lambda quorum: True)
     report.check("nothing has changed", after.voters == before.voters and after.leader == before.leader, after)
 
 
-def added(report, cluster, new_node):
+def add_voter(report, cluster, new_node):
     output = cluster.tool.add(new_node.properties)
     id, directory, endpoint = new_node.id, new_node.identity.directory, new_node.identity.endpoint
     expected = f"Added controller {id} with directory id {directory} and endpoints: {endpoint}"
@@ -119,10 +119,10 @@ def added(report, cluster, new_node):
     report.check("it is a voter", status.voters.get(new_node.id) == new_node.identity.directory, status)
     report.check("at its endpoint", status.endpoints.get(new_node.id) == [new_node.identity.endpoint], status)
     report.check("and no observer", len(status.voters) == 4 and not status.observers, status)
-    agree(report, cluster, status.leader, status.epoch, status.voters)
+    check_statuses(report, cluster, status.leader, status.epoch, status.voters)
 
 
-def removed(report, cluster, new_node):
+def remove_voter(report, cluster, new_node):
     output = cluster.tool.remove(new_node.identity)
     report.check(
         "the tool removes it",
@@ -132,44 +132,44 @@ def removed(report, cluster, new_node):
     )
     status = cluster.tool.status()
     report.check("it is no voter", new_node.id not in status.voters and len(status.voters) == 3, status)
-    agree(report, cluster, status.leader, status.epoch, status.voters)
-    cluster.once("it is an observer again", lambda quorum: new_node.id in quorum.observers)
+    check_statuses(report, cluster, status.leader, status.epoch, status.voters)
+    cluster.await_quorum("it is an observer again", lambda quorum: new_node.id in quorum.observers)
 
 
 def leader_dies(report, cluster):
     before = cluster.quorum()
     dead = cluster.nodes[before.leader]
     dead.kill()
-    after = cluster.once("another leader is elected", lambda quorum: quorum.epoch > before.epoch)
+    after = cluster.await_quorum("another leader is elected", lambda quorum: quorum.epoch > before.epoch)
     report.check(
         "when the leader dies another voter leads", after.leader in set(before.voters) - {before.leader}, after
     )
     dead.start()
-    dead.started()
-    cluster.caught_up(dead.id)
+    dead.await_started()
+    cluster.await_caught_up(dead.id)
     after = cluster.quorum()
     report.check("the dead one restarts as a voter", after.voters == before.voters, after)
-    agree(report, cluster, after.leader, after.epoch, after.voters)
+    check_statuses(report, cluster, after.leader, after.epoch, after.voters)
     return after
 
 
 def leader_removed(report, cluster):
     before = cluster.quorum()
     cluster.admin.remove(cluster.nodes[before.leader].identity)
-    after = cluster.once("another leader is elected", lambda quorum: quorum.epoch > before.epoch)
+    after = cluster.await_quorum("another leader is elected", lambda quorum: quorum.epoch > before.epoch)
     left = {id: directory for id, directory in before.voters.items() if id != before.leader}
     report.check("a removed leader hands over to the others", after.voters == left and after.leader in left, after)
-    agree(report, cluster, after.leader, after.epoch, after.voters)
+    check_statuses(report, cluster, after.leader, after.epoch, after.voters)
     return after
 
 
-def written(report, cluster, leaders, last):
+def check_log_files(report, cluster, leaders, last):
     """Checks that kafka-dump-log reads the stopped nodes' log and snapshots, and that the voters' logs are equal."""
     logs = {id: node.metadata for id, node in cluster.nodes.items()}
     log = logs[last.leader]
     snapshots = metadata.snapshots(log).values()
     read = [dump(snapshot) for snapshot in snapshots]
-    whole = all(snapshot.batches and not snapshot.invalid and snapshot.ends for snapshot in read)
+    whole = all(snapshot.batches and not snapshot.invalid and snapshot.has_header_and_footer for snapshot in read)
     report.check(f"Kafka's tool reads {len(read)} snapshots", read and whole, read)
     dumped = dump(*snapshots, *sorted(log.glob("*.log")))
     report.check("and the log", dumped.batches and not dumped.invalid, dumped)
@@ -184,7 +184,7 @@ def written(report, cluster, leaders, last):
     report.check("the voters' logs are equal", not any(differences), differences)
 
 
-def agree(report, cluster, leader, epoch, voters):
+def check_statuses(report, cluster, leader, epoch, voters):
     """Waits until each running node that reports a status has this leader, epoch and voter set."""
     nodes = [node for node in cluster.nodes.values() if node.running() and node.status()]
     for node in nodes:

@@ -1,7 +1,7 @@
 """Three of Kafka's controllers and a tested node: the tested node joins, votes, is needed, crashes, and leaves."""
 
 import metadata
-from checks import knows, learns_endpoint, resign_if_leader, same_log, same_snapshot
+from checks import check_status, learns_endpoint, resign_if_leader, same_log, same_snapshot
 from cluster import wait
 from kafka import KafkaController
 
@@ -31,11 +31,11 @@ def joins(report, cluster, tested):
     """A snapshot is taken first, so that the tested node has to fetch that before the log."""
     leader = cluster.snapshot()
     cluster.join(tested)
-    quorum = cluster.once("the tested node is an observer", lambda quorum: tested.id in quorum.observers)
+    quorum = cluster.await_quorum("the tested node is an observer", lambda quorum: tested.id in quorum.observers)
     report.check(
         "the leader knows the tested node's directory", quorum.observers[tested.id] == tested.identity.directory, quorum
     )
-    cluster.caught_up(tested.id)
+    cluster.await_caught_up(tested.id)
     same_snapshot(report, leader, tested)
     same_log(report, cluster, tested, "an observer")
 
@@ -47,7 +47,7 @@ def becomes_voter(report, cluster, tested):
     report.check("the tested node is a voter", status.voters.get(tested.id) == tested.identity.directory, status)
     report.check("at its own endpoint", status.endpoints.get(tested.id) == [tested.identity.endpoint], status)
     report.check("among four", len(status.voters) == 4 and not status.observers, status)
-    knows(report, tested, "it is a voter", lambda own: own.voters == sorted(status.voters))
+    check_status(report, tested, "it is a voter", lambda own: own.voters == sorted(status.voters))
     row = cluster.tool.replication()[tested.id]
     report.check("it follows the leader", row.role == "Follower" and row.directory == tested.identity.directory, row)
 
@@ -72,15 +72,17 @@ def votes(report, cluster, tested):
     before = cluster.quorum()
     dead = cluster.other(before.leader, tested.id)
     dead.start()
-    dead.started()
-    cluster.caught_up(dead.id)
+    dead.await_started()
+    cluster.await_caught_up(dead.id)
     cluster.nodes[before.leader].kill()
-    after = cluster.once("another leader is elected", lambda quorum: quorum.epoch > before.epoch)
+    after = cluster.await_quorum("another leader is elected", lambda quorum: quorum.epoch > before.epoch)
     report.check("the tested node's vote makes another leader", after.leader != before.leader, after)
     after = resign_if_leader(cluster, tested)
-    knows(report, tested, "it follows that leader", lambda own: (own.leader, own.epoch) == (after.leader, after.epoch))
+    check_status(
+        report, tested, "it follows that leader", lambda own: (own.leader, own.epoch) == (after.leader, after.epoch)
+    )
     cluster.write()
-    cluster.caught_up(tested.id)
+    cluster.await_caught_up(tested.id)
     same_log(report, cluster, tested, "a voter")
     cluster.restart(before.leader)
 
@@ -126,11 +128,11 @@ def leaves(report, cluster, tested):
         output.startswith("Removed ") and output.endswith(tested.identity.directory),
         output,
     )
-    quorum = cluster.once("the tested node is an observer again", lambda quorum: tested.id in quorum.observers)
+    quorum = cluster.await_quorum("the tested node is an observer again", lambda quorum: tested.id in quorum.observers)
     report.check("and three voters are left", len(quorum.voters) == 3 and tested.id not in quorum.voters, quorum)
-    knows(report, tested, "it is a voter no more", lambda own: tested.id not in own.voters)
+    check_status(report, tested, "it is a voter no more", lambda own: tested.id not in own.voters)
     cluster.write()
-    cluster.caught_up(tested.id)
+    cluster.await_caught_up(tested.id)
     same_log(report, cluster, tested, "a voter that was removed")
 
 
@@ -139,7 +141,7 @@ def auto_joins(report, cluster, tested):
     tested.kill()
     tested.enable_auto_join()
     cluster.restart(tested.id)
-    quorum = cluster.once("the tested node is a voter again", lambda quorum: tested.id in quorum.voters)
+    quorum = cluster.await_quorum("the tested node is a voter again", lambda quorum: tested.id in quorum.voters)
     report.check("the tested node adds itself", quorum.voters[tested.id] == tested.identity.directory, quorum)
     same_log(report, cluster, tested, "a voter that added itself")
 

@@ -130,7 +130,7 @@ def observer(report: Report, cluster: Cluster) -> None:
 
     leader = wait("there is a leader", cluster.quorum).leader
     cluster.nodes[leader].kill()
-    successor = cluster.once("another controller leads", lambda quorum: quorum.leader != leader).leader
+    successor = cluster.await_quorum("another controller leads", lambda quorum: quorum.leader != leader).leader
     announced = f"controller {successor} is active"
     found = wait(announced, lambda: any(line.startswith(announced) for line in first.lines()))
     report.check("the observer finds the next active controller", found)

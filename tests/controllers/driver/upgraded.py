@@ -1,16 +1,16 @@
 """Static voters, upgraded to dynamic ones by Kafka's tool."""
 
 import java
-from checks import knows, resign_if_leader, same_log
+from checks import check_status, resign_if_leader, same_log
 from dump import dump
-from membership import agree
+from membership import check_statuses
 
 
 def upgraded(report, cluster, tested):
     """Two of Kafka's controllers and a tested node."""
     cluster.start(later=[tested])
     cluster.add(tested)
-    cluster.caught_up(tested.id)
+    cluster.await_caught_up(tested.id)
     status = cluster.tool.status()
     report.check("static voters have no directories", list(status.voters.values()) == [None] * 3, status)
     cluster.write()
@@ -19,10 +19,10 @@ def upgraded(report, cluster, tested):
     status = cluster.tool.status()
     directories = {id: node.identity.directory for id, node in cluster.nodes.items()}
     report.check("the upgraded voters have directories", status.voters == directories, status)
-    knows(report, tested, "they are the voters", lambda own: own.voters == sorted(directories))
+    check_status(report, tested, "they are the voters", lambda own: own.voters == sorted(directories))
     same_log(report, cluster, tested, "an upgraded voter")
     cluster.nodes[status.leader].kill()
-    after = cluster.once("another leader is elected", lambda quorum: quorum.epoch > status.epoch)
+    after = cluster.await_quorum("another leader is elected", lambda quorum: quorum.epoch > status.epoch)
     report.check("the tested node's vote makes another leader", after.leader != status.leader, after)
     resign_if_leader(cluster, tested)
     cluster.write()
@@ -49,7 +49,7 @@ def upgraded_alone(report, cluster):
     status = cluster.tool.status()
     directories = {id: node.identity.directory for id, node in cluster.nodes.items()}
     report.check("the upgraded voters have directories", status.voters == directories, status)
-    agree(report, cluster, status.leader, status.epoch, directories)
+    check_statuses(report, cluster, status.leader, status.epoch, directories)
     found = cluster.feature("kraft.version")
     report.check("kafka-features finds kraft.version at 1", found == ("0", "1", "1"), found)
     dumped = dump(*sorted(cluster.nodes[status.leader].metadata.glob("*.log")))

@@ -96,8 +96,8 @@ public final class Quorum {
             out.write(Utils.toArray(request));
             out.flush();
             DataInputStream in = new DataInputStream(socket.getInputStream());
-            ByteBuffer answer = ByteBuffer.wrap(in.readNBytes(in.readInt()));
-            AbstractResponse.parseResponse(answer, header).errorCounts().keySet().forEach(Errors::maybeThrow);
+            ByteBuffer response = ByteBuffer.wrap(in.readNBytes(in.readInt()));
+            AbstractResponse.parseResponse(response, header).errorCounts().keySet().forEach(Errors::maybeThrow);
         }
     }
 

@@ -10,7 +10,7 @@ use kafka_coordination::kraft::{ElectionState, Persist};
 use std::fs;
 
 #[test]
-fn damage_in_any_batch_is_refused_and_left_as_it_is() {
+fn a_corrupt_batch_fails_recovery_and_the_log_is_unchanged() {
     let dir = TempDir::new("middle");
     let mut disk = dir.open().unwrap().disk;
     append(&mut disk, 1, 3);
@@ -60,7 +60,7 @@ fn a_directory_that_an_older_kafka_formatted_is_accepted() {
 }
 
 #[test]
-fn a_damaged_snapshot_replaces_no_log() {
+fn a_corrupt_snapshot_does_not_replace_the_log() {
     let dir = TempDir::new("unsound");
     let Recovered { mut disk, storage, .. } = dir.open().unwrap();
     append(&mut disk, 1, 1);
@@ -95,7 +95,7 @@ fn footer_length() -> usize {
 }
 
 #[test]
-fn an_unreachable_node_is_not_formatted() {
+fn formatting_requires_a_quorum_and_a_valid_cluster_id() {
     let dir = TempDir::new("refused");
     let formatted = |cluster_id: Option<&str>, quorum| {
         let identity = Identity {

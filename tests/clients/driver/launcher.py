@@ -8,7 +8,7 @@ from members import Group, Member
 from process import Process
 
 
-class Stage:
+class Launcher:
     """Calling an instance with a client kind starts such a client."""
 
     def __init__(self, scenario, commands, address, logs):

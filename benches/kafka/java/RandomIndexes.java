@@ -1,7 +1,7 @@
 package beside;
 
 /** Generates pseudo-random indexes (xorshift). */
-public final class Visits {
+public final class RandomIndexes {
     private long random = 0x9e3779b97f4a7c15L;
 
     /** Returns an index below {@code size}. */

@@ -21,7 +21,7 @@ import org.openjdk.jmh.runner.options.TimeValue;
 import org.openjdk.jmh.runner.options.VerboseMode;
 
 /** Measures Kafka's classes and the crate in turn, and prints a table of both. */
-public final class Beside {
+public final class Comparison {
     /** An operation, with its JMH benchmark and the crate's bench and case. # stands for the size. */
     private record Operation(String name, String kafka, String bench, String crate, int... sizes) {}
 
@@ -102,13 +102,13 @@ public final class Beside {
 
     private final boolean isQuick;
 
-    private Beside(boolean isQuick) {
+    private Comparison(boolean isQuick) {
         this.isQuick = isQuick;
     }
 
     public static void main(String[] arguments) throws Exception {
         List<String> words = new ArrayList<>(Arrays.asList(arguments));
-        Beside beside = new Beside(words.remove("--quick"));
+        Comparison comparison = new Comparison(words.remove("--quick"));
         String filter = String.join(" ", words);
         PrintStream out = new PrintStream(System.out, true, StandardCharsets.UTF_8);
         out.println("| operation | Kafka | crate | baseline | Kafka / crate | crate / baseline |");
@@ -117,12 +117,12 @@ public final class Beside {
             for (int size : operation.sizes) {
                 String name = operation.name.replace("#", String.format(Locale.ROOT, "%,d", size));
                 if (name.contains(filter)) {
-                    out.println("| " + name + " | " + beside.measure(operation, size) + " |");
+                    out.println("| " + name + " | " + comparison.measure(operation, size) + " |");
                 }
             }
         }
         OperatingSystemMXBean system = ManagementFactory.getOperatingSystemMXBean();
-        if (beside.isQuick || system.getSystemLoadAverage() > system.getAvailableProcessors()) {
+        if (comparison.isQuick || system.getSystemLoadAverage() > system.getAvailableProcessors()) {
             System.err.println("The JVM had no time to warm up, so Kafka's times are far too high.");
         }
     }
