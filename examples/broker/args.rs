@@ -1,4 +1,4 @@
-//! The command line. The doc comments of the fields are its help.
+//! The command line. The doc comments of the fields are the `--help` output.
 
 use crate::api::Probability;
 use crate::config::group::DEFAULT_HEARTBEAT_MS;
@@ -194,7 +194,7 @@ impl Args {
         !self.cluster.controllers.is_empty()
     }
 
-    /// The static configs.
+    /// The static broker configs from `--config`.
     pub(crate) fn static_config(&self) -> StaticConfig {
         self.config.iter().cloned().collect()
     }

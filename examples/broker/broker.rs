@@ -1,4 +1,5 @@
-//! Creates the parts of the broker, and connects them. Each part holds only the parts that it uses.
+//! Creates the components of the broker, and connects them. Each component references only the
+//! components that it uses.
 
 use crate::api::{Faults, InternalTopicCreator};
 use crate::args::Args;
@@ -25,7 +26,7 @@ use std::error::Error;
 use std::sync::{Arc, Mutex};
 use tokio::net::TcpListener;
 
-/// The parts of the broker. Kafka: `BrokerServer`.
+/// The components of the broker. Kafka: `BrokerServer`.
 #[derive(Debug)]
 pub(crate) struct Broker {
     pub(crate) args: Args,

@@ -1,7 +1,8 @@
 //! The console: lines for scripts on standard output, and `tracing` events on standard error.
 //!
-//! The broker never waits for a reader. Each stream has a thread that writes to it, and drops lines
-//! while its queue is full. A closed stream, as with `| head -1`, does no harm either.
+//! The broker never blocks on a slow reader of its output. Each stream has a writer thread, and
+//! lines are dropped while that thread's queue is full. Write errors, as with `| head -1`, are
+//! ignored.
 
 use crate::sync::lock;
 use std::fmt::Display;
@@ -15,7 +16,7 @@ use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
-/// How many lines may wait to be written to a stream.
+/// The maximum number of lines queued for a stream.
 const QUEUE: usize = 1_000;
 /// How long the process waits at exit for queued lines to be written.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -27,7 +28,7 @@ static STDERR: LazyLock<Stream> = LazyLock::new(|| Stream::new(io::stderr()));
 
 enum Message {
     Bytes(Vec<u8>),
-    /// Asks for a reply once all earlier messages are written.
+    /// Requests an acknowledgement once all earlier messages are written.
     Flush(SyncSender<()>),
 }
 
@@ -88,10 +89,10 @@ pub(crate) fn init_logging(is_verbose: bool, is_member: bool) {
     }
 }
 
-/// Prints a line at once, and waits until it is written.
+/// Prints a line synchronously, bypassing the queue.
 pub(crate) fn print(line: impl Display) {
     if cfg!(test) {
-        // The test runner shows it only if the test fails.
+        // The test runner captures `println!`, and shows the line only if the test fails.
         println!("{line}");
     } else {
         let _ = writeln!(io::stdout(), "{line}");

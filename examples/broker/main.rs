@@ -9,10 +9,10 @@
 //! with or without a group. See `--help` for its options. `broker.rs` creates and connects the
 //! parts. Where to start reading, by state machine:
 //!
-//! - fetch sessions: `fetch/mod.rs`, which hands every fetch to the crate;
+//! - fetch sessions: `fetch/mod.rs`, which passes every fetch to the crate's session cache;
 //! - producers and replication: `api/produce.rs`, `partition/mod.rs`, and `metadata/publisher.rs`
 //!   for changes of the metadata;
-//! - membership of a Kafka cluster: `metadata/member.rs`;
+//! - broker registration and heartbeats in a Kafka cluster: `metadata/member.rs`;
 //! - groups and transactions: `api/coordinators.rs`, and `coordinator/host.rs` for the lifecycle of
 //!   a coordinator.
 //!
@@ -147,7 +147,8 @@ async fn run(args: Args) -> Result<ExitCode, Box<dyn Error + Send + Sync>> {
         serve();
         report(&broker, &mut signals).await;
     }
-    // Scripts read the final counters. On a terminal they are printed only on request.
+    // Scripts read the final counters. On a terminal they are printed only with `--stats` or
+    // `--stats-json`.
     if broker.args.stats_json || !io::stdout().is_terminal() {
         console::print_async(broker.stats.json(broker.state_stats()));
     } else if broker.args.stats {
@@ -163,7 +164,7 @@ async fn bind(option: &str, address: &str) -> Result<TcpListener, String> {
     })
 }
 
-/// Runs as a member of a cluster. The first signal starts a controlled shutdown. A second signal
+/// Runs the broker in a cluster. The first signal starts a controlled shutdown. A second signal
 /// stops the broker without waiting for the controlled shutdown to complete.
 async fn join(
     broker: &Broker,
@@ -231,7 +232,8 @@ fn log_start(broker: &Broker) {
     );
 }
 
-/// Prints counters as the options and SIGUSR1 demand, until the process gets SIGINT or SIGTERM.
+/// Prints the counters for `--stats`, `--stats-json` and SIGUSR1, until the process gets SIGINT or
+/// SIGTERM.
 async fn report(broker: &Broker, signals: &mut Signals) {
     let mut second = interval(Duration::from_secs(1));
     second.set_missed_tick_behavior(MissedTickBehavior::Skip);

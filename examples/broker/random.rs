@@ -1,11 +1,12 @@
-//! The host's randomness, for session ids and topic ids.
+//! A random number generator, for session ids and topic ids.
 
 use kafka_coordination::Random;
 use std::hash::RandomState;
 use std::hash::{BuildHasher, Hasher};
 use std::num::NonZeroU32;
 
-/// Keyed hashes of a counter; the standard library takes the key from the operating system.
+/// Generates keyed hashes of a counter. The standard library takes the key from the operating
+/// system.
 #[derive(Debug)]
 pub(crate) struct HostRandom {
     key: RandomState,

@@ -18,7 +18,7 @@ const CHECKPOINT_MS: i32 = 5_000;
 static NOT_DELETED: RateLimitedWarning = RateLimitedWarning::new();
 static NOT_CHECKPOINTED: RateLimitedWarning = RateLimitedWarning::new();
 
-/// The parts of the broker that have periodic work.
+/// The components of the broker that have periodic work.
 #[derive(Clone, Debug)]
 pub(crate) struct Scheduler {
     pub(crate) cache: Arc<MetadataCache>,
@@ -44,12 +44,12 @@ impl Scheduler {
         );
     }
 
-    /// Runs a task on a thread that may block, with a pause before each run.
+    /// Runs a task repeatedly on a blocking thread, and sleeps `pause_ms` before each run.
     async fn every(&self, pause_ms: i32, task: fn(&Self)) {
         loop {
             sleep(Duration::from_millis(pause_ms.unsigned_abs().into())).await;
             let scheduler = self.clone();
-            // After a panic the next run starts afresh.
+            // A panic ends only this run.
             let _ = spawn_blocking(move || task(&scheduler)).await;
         }
     }

@@ -1,4 +1,4 @@
-//! Counters, and how they are shown.
+//! The broker's counters, and their output formats.
 
 use crate::log::RecoveryStats;
 use crate::sync::lock;
@@ -28,7 +28,7 @@ impl Counter {
     }
 }
 
-/// Fetches by their kind.
+/// Fetch counts by type: full, incremental, sessionless, or failed.
 #[derive(Debug, Default)]
 pub(crate) struct Fetches {
     pub(crate) full: Counter,

@@ -44,8 +44,8 @@ impl Tasks {
     }
 }
 
-/// Runs `work`, which processes `bytes` bytes. Large work runs in `block_in_place`, so that the
-/// other connections of this thread move to another thread.
+/// Runs `work`, which processes `bytes` bytes. From `LARGE` bytes on it runs in `block_in_place`,
+/// so that the other tasks of this worker thread move to another thread.
 pub(crate) fn block_if_large<T>(bytes: usize, work: impl FnOnce() -> T) -> T {
     let is_multi = |it: Handle| it.runtime_flavor() == RuntimeFlavor::MultiThread;
     if bytes >= LARGE && Handle::try_current().is_ok_and(is_multi) {

@@ -1,7 +1,7 @@
-//! The topics of the broker: the crate's image of the cluster, and this broker's replicas.
+//! The topics of the broker: the cluster's metadata image, and this broker's replicas.
 //!
 //! A [`Topics`] is a snapshot of both. A request takes the current snapshot, without copying it,
-//! and sees no later changes, so that all its decisions rest on one image.
+//! and sees no later changes, so that all its decisions are based on one image.
 
 use crate::config::{ConfigOverrides, TopicConfig};
 use crate::partition::Partition;
@@ -28,7 +28,7 @@ pub(crate) struct Topic {
     pub(crate) id: TopicId,
     pub(crate) name: TopicName,
     pub(crate) config: Arc<TopicConfig>,
-    /// One entry for each partition of the topic.
+    /// One entry for each partition of the topic; `None` if this broker has no replica of it.
     pub(crate) replicas: Vec<Option<Arc<Partition>>>,
 }
 
@@ -160,7 +160,8 @@ impl Topics {
         Some((registration.leader().unwrap_or(-1), registration.leader_epoch()))
     }
 
-    /// The endpoint of a live broker. A single node has none in its metadata.
+    /// The endpoint of a live broker. Returns `None` on a single node, which is registered with
+    /// port 0.
     pub(crate) fn broker_endpoint<'a>(
         &'a self,
         listener: &'a str,
@@ -218,7 +219,7 @@ impl Topics {
         self.coordinator_partitions.observe(image);
     }
 
-    /// Adds a topic, or replaces the one with its id.
+    /// Adds a topic, or replaces the topic with the same id.
     pub(crate) fn put(&mut self, topic: Topic) {
         self.remove(topic.id);
         self.partitions += topic.partition_count();

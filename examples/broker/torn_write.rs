@@ -1,8 +1,8 @@
-//! Distinguishes a torn (partial) write at the end of a segment from corruption. The controller
-//! shares this file.
+//! Distinguishes a torn (partial) write at the end of a segment from corruption. The `controller`
+//! example also includes this file.
 //!
 //! A write that a crash interrupts leaves a prefix of one batch. File systems may add zeros. Such a
-//! batch was never acknowledged, and recovery removes it. Any other damaged data may have been
+//! batch was never acknowledged, and recovery removes it. Any other corrupt data may have been
 //! acknowledged.
 
 use kafka_coordination::producer::RecordBatch;

@@ -1,4 +1,4 @@
-//! `ApiVersions`: a client's first request, which also names its software.
+//! `ApiVersions`: a client's first request, which carries the client software name and version.
 
 use super::cluster::ClusterHandler;
 use super::served_apis;
@@ -19,7 +19,7 @@ const FIRST_WITH_SOFTWARE: i16 = 3;
 const FIRST_WITH_INTENDED_NODE: i16 = 5;
 /// An upper bound on the keys of the APIs that are forwarded.
 const MAX_API_KEY: i16 = 127;
-/// The maximum length of a software name or version in the counters.
+/// The length to which a client software name or version is truncated in the statistics.
 const MAX_NAME: usize = 64;
 
 pub(super) fn handle(

@@ -14,20 +14,20 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use std::collections::HashMap;
 
-/// The first version of `FindCoordinator` with several keys.
+/// The first version of `FindCoordinator` that looks up a batch of keys (KIP-699).
 const FIRST_WITH_KEYS: i16 = 4;
 
-/// The parts of the broker that describe the cluster.
+/// The parts of the broker that serve the requests that describe the cluster.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ClusterHandler<'a> {
     pub(super) source: &'a MetadataSource,
     pub(super) auto_create_topics: bool,
-    /// `--advertised`.
+    /// The address from `--advertised`.
     pub(super) advertised: Option<&'a Endpoint>,
 }
 
 impl ClusterHandler<'_> {
-    /// The cluster as this broker's clients see it.
+    /// The cluster metadata that this broker reports to clients.
     pub(super) fn view<'a>(&'a self, topics: &'a Topics) -> ClusterView<'a> {
         let node = &self.source.cache().node;
         let mut view = ClusterView::new(topics.image(), &node.listener, &node.cluster_id);
@@ -102,8 +102,8 @@ impl ClusterHandler<'_> {
         response
     }
 
-    /// Fills in the address of a single node, which is registered with port 0. The address is
-    /// `--advertised`, or else the local address of the client's connection.
+    /// Fills in the address of a single-node broker, which is registered with port 0. The address
+    /// is `--advertised`, or else the local address of the client's connection.
     fn advertise(&self, peer: &Peer, host: &mut StrBytes, port: &mut i32) {
         if *port == 0 {
             let (name, advertised_port) = match self.advertised {

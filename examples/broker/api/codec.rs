@@ -13,7 +13,7 @@ use kafka_protocol::protocol::Encodable;
 /// The first flexible version of `Fetch`, with compact lengths and tagged fields.
 const FIRST_FLEXIBLE: i16 = 12;
 
-/// Encodes the response to the request that starts with `request`, as a frame.
+/// Encodes a response as a frame. `request` has the request's API key, version and correlation id.
 pub(super) fn encode(request: Preamble, response: &ResponseKind) -> RequestOutcome {
     reply(message(request, response).map(|bytes| vec![bytes.freeze()]))
 }
@@ -97,7 +97,7 @@ mod tests {
     use kafka_coordination::wire::fetch::ResponseBuilder;
     use kafka_coordination::{ErrorCode, TopicId};
 
-    /// The bytes that are sent.
+    /// The bytes of the response frame.
     fn sent(outcome: RequestOutcome) -> Bytes {
         let RequestOutcome::Reply(mut frame) = outcome else { panic!("{outcome:?}") };
         frame.copy_to_bytes(frame.remaining())
@@ -105,7 +105,8 @@ mod tests {
 
     #[test]
     fn a_fetch_has_the_bytes_that_it_has_with_copied_records() {
-        // Topic, partition, and the pieces of its records; lengths of one byte and of several.
+        // Topic, partition, and the sizes of its record buffers. The totals need varints of one
+        // byte and of several bytes.
         let partitions: [(&str, i32, &[usize]); 5] = [
             ("a", 0, &[]),
             ("a", 1, &[3, 4]),

@@ -19,7 +19,7 @@ use std::sync::Arc;
 /// group record.
 const MAX_METADATA: usize = 1 << 20;
 
-/// The response to a request, or `None` if it is not for a coordinator.
+/// Returns the response to a request, or `None` if the request is not for a coordinator.
 pub(super) async fn respond(
     source: &MetadataSource,
     coordinators: &Coordinators,
@@ -35,7 +35,7 @@ pub(super) async fn respond(
         if needs_offsets_topic(&request) { ensure_offsets_topic(source, topics) } else { topics };
     let priority = priority(coordinators, &topics, &request);
     let mut exchange = Exchange::new(request, &context(&topics, peer, header)).ok()?;
-    // A member may wait for minutes, and must not keep deleted topics alive meanwhile.
+    // A `JoinGroup` may wait for minutes, and must not keep deleted topics in memory meanwhile.
     drop(topics);
     coordinators.run(&mut exchange, priority).await;
     Some(exchange.into_response(&context(&source.cache().topics(), peer, header)))
@@ -68,7 +68,7 @@ fn compile_id_pattern(pattern: &str) -> Option<IdMatcher> {
     Some(Box::new(move |id| pattern.matches(id)))
 }
 
-/// The checks that depend on this broker or its cluster, and not on a coordinator.
+/// Performs the checks that depend on this broker or its cluster, and not on a coordinator.
 fn check(topics: &Topics, request: &RequestKind) -> Result<(), ErrorCode> {
     match request {
         RequestKind::JoinGroup(join)
@@ -106,7 +106,7 @@ fn priority(coordinators: &Coordinators, topics: &Topics, request: &RequestKind)
         // tombstones.
         RequestKind::LeaveGroup(_) | RequestKind::EndTxn(_) | RequestKind::DeleteGroups(_) => true,
         RequestKind::ConsumerGroupHeartbeat(heartbeat) => heartbeat.member_epoch < 0,
-        // A new producer aborts the open transaction of its predecessor.
+        // `InitProducerId` aborts the open transaction of the previous producer epoch.
         RequestKind::InitProducerId(init) => { init.transactional_id.as_ref() }
             .is_some_and(|id| coordinators.has_open_transaction(topics, id)),
         _ => false,

@@ -1,4 +1,5 @@
-//! A response has one entry for each topic or partition, however often the request names it.
+//! Deduplication: a response has one entry for each topic or partition, even if the request repeats
+//! it.
 
 use kafka_protocol::indexmap::IndexMap;
 use std::collections::HashMap;

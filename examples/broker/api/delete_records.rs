@@ -1,4 +1,5 @@
-//! `DeleteRecords`: raises the log start offsets of partitions, and waits for their replicas.
+//! `DeleteRecords`: advances the log start offsets of partitions, and waits until the followers
+//! have advanced theirs.
 
 use super::dedup::dedup_partitions;
 use crate::internal::is_internal;

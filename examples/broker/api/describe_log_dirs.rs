@@ -11,7 +11,7 @@ use std::path::{Path, absolute};
 
 /// The name of the log directory of a broker without `--data-dir`.
 const MEMORY: &str = "memory";
-/// Reported as the size of the disk, which this broker does not query.
+/// Reported as the total and usable bytes of the volume, which this broker does not query.
 const UNKNOWN: i64 = -1;
 
 pub(super) fn handle(

@@ -14,8 +14,8 @@ use kafka_protocol::protocol::StrBytes;
 use std::sync::{Arc, Mutex};
 use tokio::sync::Semaphore;
 
-/// The maximum number of `CreateTopics` requests in flight. A skipped request is retried on the
-/// next heartbeat.
+/// The maximum number of `CreateTopics` requests in flight. Topics that are skipped at this limit
+/// are requested on the group's next heartbeat.
 const MAX_REQUESTS: usize = 16;
 const TIMEOUT_MS: i32 = 30_000;
 

@@ -23,7 +23,7 @@ const EARLIEST_LOCAL: i64 = -4;
 const LATEST_TIERED: i64 = -5;
 const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
-/// Stands for no timestamp, no offset, or no leader epoch.
+/// The sentinel for an unknown timestamp, offset or leader epoch.
 const NONE: i32 = -1;
 
 pub(super) fn handle(

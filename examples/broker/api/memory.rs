@@ -29,7 +29,8 @@ fn api_key(frame: &[u8]) -> Option<ApiKey> {
     ApiKey::try_from(Preamble::read(frame).ok()?.api_key).ok()
 }
 
-/// The memory of one decoded element of a request, including its part of the response.
+/// The estimated memory for one decoded array element of a request, including its part of the
+/// response.
 const fn element_bytes(key: Option<ApiKey>) -> usize {
     match key {
         // The response lists all configs of a topic.
@@ -39,7 +40,8 @@ const fn element_bytes(key: Option<ApiKey>) -> usize {
     }
 }
 
-/// Whether the response grows with the state of the broker, and the request is safe to re-execute.
+/// Whether the API is a query: its response grows with the state of the broker, and the request is
+/// safe to re-execute.
 const fn is_query(key: ApiKey) -> bool {
     matches!(
         key,
@@ -80,8 +82,8 @@ impl Handler for Broker {
             work = peer.work.take().map(|(reservation, _)| reservation);
             outcome
         } else {
-            // These requests wait for other members. They have freed their buffers by then, so the
-            // reservation is released after the first poll.
+            // `JoinGroup` and `SyncGroup` wait for the group's other members. They free their
+            // buffers before that, so the reservation is released after the first poll.
             let waits = matches!(key, Some(ApiKey::JoinGroup | ApiKey::SyncGroup));
             let mut outcome = pin!(super::route(self, peer, frame));
             poll_fn(|context| {
@@ -92,8 +94,8 @@ impl Handler for Broker {
             .await
         };
         let Some(bytes) = try_reserve_response(network, peer, &outcome) else { return outcome };
-        // A response may wait for memory only while another reservation covers it. Otherwise the
-        // connection is closed, and a group member re-joins.
+        // A response may wait for response memory only if it is small or the request's working
+        // memory covers it. Otherwise the connection is closed, and a group member re-joins.
         if bytes > SMALL.max(work.as_ref().map_or(0, Reservation::bytes)) {
             return RequestOutcome::Close;
         }
@@ -102,8 +104,8 @@ impl Handler for Broker {
     }
 }
 
-/// Handles a [query](is_query), one at a time. If its response does not fit into memory, the
-/// response is dropped, and rebuilt once memory is reserved.
+/// Handles a [query](is_query). Only one query runs at a time. If no memory can be reserved for the
+/// response, the response is dropped, and rebuilt once memory is reserved.
 ///
 /// An `OffsetFetch` for stable offsets waits for replication. It must not block `Metadata` requests
 /// meanwhile, which clients need most when a replica has failed.
@@ -159,7 +161,8 @@ fn fits(limits: &Limits, bytes: usize) -> bool {
     bytes <= max
 }
 
-/// Whether the records of an offset commit fit into memory. Each record key repeats the group id.
+/// Whether the records of an offset commit are within the memory limit for a decoded request. Each
+/// record key repeats the group id.
 pub(super) fn offset_commit_fits(limits: &Limits, request: &RequestKind) -> bool {
     let (group_id, partitions): (_, usize) = match request {
         RequestKind::OffsetCommit(it) => {

@@ -66,8 +66,8 @@ fn served_apis() -> impl Iterator<Item = (ApiKey, RangeInclusive<i16>)> {
     OWN_APIS.into_iter().chain(dispatch::APIS)
 }
 
-/// Decodes a request, and passes it to its handler with the parts that the handler needs. Decoding
-/// takes at most a few times the size of the request in memory, whatever it contains.
+/// Decodes a request, and passes it to its handler with the parts of the broker that the handler
+/// needs. For any input, decoding allocates at most a few times the size of the request.
 async fn route(broker: &Broker, peer: &mut Peer, frame: Bytes) -> RequestOutcome {
     let Ok(preamble) = Preamble::read(&frame) else {
         return close(peer, "the request is shorter than a header");
@@ -102,7 +102,8 @@ async fn route(broker: &Broker, peer: &mut Peer, frame: Bytes) -> RequestOutcome
     if !memory::offset_commit_fits(&broker.limits, &request) {
         return RequestOutcome::Close;
     }
-    // A few compressed bytes can expand to any size, so such a request counts as large.
+    // A few compressed bytes can expand to any size, so `block_if_large` must treat such a request
+    // as large.
     let (decoder, bytes) = if memory::needs_codec(&broker.cache, &request) {
         (broker.network.decoders.acquire().await.ok(), usize::MAX)
     } else {
@@ -151,7 +152,7 @@ async fn route(broker: &Broker, peer: &mut Peer, frame: Bytes) -> RequestOutcome
     }
 }
 
-/// Returns the header without references to the request's buffer.
+/// Copies the header, so that it no longer references the request's buffer.
 fn detached(mut header: RequestHeader) -> RequestHeader {
     header.client_id = header.client_id.map(|id| StrBytes::from_string(id.to_string()));
     header.unknown_tagged_fields.clear();
@@ -221,7 +222,8 @@ async fn respond(
         RequestKind::DescribeConfigs(request) => {
             configs::describe::handle(cache, &publisher.defaults, args.is_member(), request).into()
         }
-        // Single node only: a member of a cluster has forwarded these to the controller.
+        // Single node only: a broker in a cluster has already forwarded these requests to the
+        // controller.
         RequestKind::CreateTopics(request) => topics::create(source.local()?, &request).into(),
         RequestKind::DeleteTopics(request) => {
             topics::delete(source.local()?, version, request).into()

@@ -28,7 +28,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-/// The first versions with the current leader in the response (KIP-951), and with topic ids.
+/// The first version with the current leader in the response (KIP-951), and the first with topic
+/// ids.
 const FIRST_WITH_LEADER: i16 = 10;
 const FIRST_WITH_IDS: i16 = 13;
 
@@ -46,7 +47,8 @@ pub(super) struct ProduceHandler<'a> {
     pub(super) has_data_dir: bool,
 }
 
-/// A request whose batches are appended, and may not be committed yet.
+/// The response to a request whose batches are appended, but may not be replicated yet. Kafka:
+/// `DelayedProduce`.
 #[derive(Debug)]
 pub(super) struct Produced {
     response: ProduceResponse,
@@ -57,7 +59,7 @@ pub(super) struct Produced {
 /// The indexes of a topic and of its partition in the response.
 type Position = (usize, usize);
 
-/// One partition of a request.
+/// The records for one partition of a request.
 struct Entry<'a> {
     position: Position,
     topic: &'a Topic,
@@ -80,14 +82,14 @@ struct Appender<'a> {
     handler: ProduceHandler<'a>,
     client: &'a Client,
     version: i16,
-    /// `Some` for `acks=all`.
+    /// The request's `timeout_ms` with `acks=all`, otherwise `None`.
     timeout_ms: Option<i32>,
     record_errors_left: usize,
     produced: Produced,
 }
 
-/// Appends the batches of a request. `cost` estimates the work, in bytes. The `decoder` permit is
-/// released while the request waits for the transaction coordinator.
+/// Appends the batches of a request. `cost` estimates the work, in bytes. The decompression permit
+/// is released while the request waits for the transaction coordinator.
 pub(super) async fn append(
     handler: ProduceHandler<'_>,
     topics: Arc<Topics>,
@@ -234,7 +236,8 @@ impl<'a> Appender<'a> {
         error: &LogError,
     ) {
         if error.code() == ErrorCode::KafkaStorageError && self.handler.has_data_dir {
-            // Obsolete records of the coordinators may be what fills the disk.
+            // The disk may be full of obsolete records of the internal topics, so compact those
+            // topics.
             self.handler.replicas.reclaim(Some(Priority::Normal));
         }
         let has_start = has_log_start(error.code(), &entry.records);
@@ -271,7 +274,7 @@ impl Produced {
         !self.commits.is_empty()
     }
 
-    /// Waits until each write is committed or has failed.
+    /// Waits until each append is committed or has failed, and returns the response.
     pub(super) async fn into_response(
         self,
         cache: &MetadataCache,

@@ -4,7 +4,7 @@ use super::definitions::Definition;
 use super::value::list_items;
 use super::{ConfigOverrides, Defaults};
 
-/// The longest value, in bytes.
+/// The maximum length of a config value, in bytes.
 const MAX_VALUE: usize = 32_767;
 
 /// An operation on one config. Kafka: `AlterConfigOp`.

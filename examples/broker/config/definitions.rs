@@ -1,13 +1,13 @@
-//! The configs that a topic of Apache Kafka 4.4.0 may have.
+//! The definitions of the topic configs of Apache Kafka 4.4.0.
 
 use super::value::Kind::{self, Boolean, GzipLevel, Int, ListOf, Long, OneOf, Ratio, Replicas};
 
-/// A config of a topic or a group.
+/// The definition of a topic or group config. Kafka: `ConfigDef.ConfigKey`.
 #[derive(Debug)]
 pub(crate) struct Definition {
     pub(crate) name: &'static str,
     pub(crate) kind: Kind,
-    /// The value without an override, unless a broker config replaces it.
+    /// The default value. It applies unless the topic, the group or the broker overrides it.
     pub(crate) default: &'static str,
     /// The broker config that supplies the default value.
     pub(crate) broker_synonym: Option<&'static str>,
@@ -146,7 +146,7 @@ pub(super) const fn new(name: &'static str, kind: Kind, default: &'static str) -
     Definition { name, kind, default, broker_synonym: None, inherited: None, documentation: "" }
 }
 
-/// A config whose default is a broker config.
+/// Defines a config whose default comes from a broker config.
 pub(super) const fn with_synonym(
     name: &'static str,
     kind: Kind,
@@ -158,7 +158,7 @@ pub(super) const fn with_synonym(
 }
 
 impl Definition {
-    /// Finds a config by name. `among` must be sorted by name.
+    /// Finds a config by name. `definitions` must be sorted by name.
     pub(crate) fn find(among: &'static [Self], name: &str) -> Option<&'static Self> {
         among.get(among.binary_search_by_key(&name, |definition| definition.name).ok()?)
     }

@@ -1,4 +1,4 @@
-//! The configs that a group of Apache Kafka 4.4.0 may have.
+//! The definitions of the group configs of Apache Kafka 4.4.0.
 //!
 //! The configs of consumer groups and streams groups are passed to the group coordinator. Share
 //! group configs are validated and described, but have no effect: the broker has no share groups.

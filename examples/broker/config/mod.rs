@@ -1,6 +1,6 @@
 //! Topic configs: their overrides, their effective values, and the log config derived from them.
 //!
-//! [`definitions`] lists all topic configs of Apache Kafka. The configs that have an effect here
+//! [`definitions`] lists all topic configs of Apache Kafka. The configs that this broker supports
 //! are enforced by [`LogValidator`] on append, and by [`LogConfig`] in retention and compaction.
 //! [`group`] has the group configs.
 
@@ -31,7 +31,7 @@ pub(crate) type ConfigOverrides = BTreeMap<String, String>;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Defaults {
     static_config: Arc<StaticConfig>,
-    /// The image with the dynamic configs of brokers, and this broker's id.
+    /// The metadata image with the dynamic broker configs, and this broker's id.
     dynamic: Option<(ClusterImage, i32)>,
     /// Whether Kafka's default `retention.ms` applies, as in a cluster. A single node defaults to
     /// -1.
@@ -44,9 +44,9 @@ pub(crate) struct Defaults {
 /// Where a config value comes from. Kafka: `ConfigSource`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Source {
-    /// An override of the topic.
+    /// A topic-level override.
     Topic,
-    /// An override of the group.
+    /// A group-level override.
     Group,
     /// A dynamic config of this broker. `DynamicDefault` is the cluster-wide dynamic default.
     DynamicBroker,
@@ -76,7 +76,8 @@ impl Defaults {
         }
     }
 
-    /// These defaults, overridden by the dynamic configs that the image has for this broker.
+    /// Returns these defaults, overridden by the dynamic configs that the image has for this
+    /// broker.
     pub(crate) fn at(&self, image: &ClusterImage, broker_id: i32) -> Self {
         Self { dynamic: Some((image.clone(), broker_id)), ..self.clone() }
     }
@@ -278,7 +279,7 @@ impl Values<'_> {
     }
 
     /// The size limit of the log. `--retention-bytes` is enforced batch by batch. As in Kafka, a
-    /// topic's `retention.bytes` is a minimum: the excess stays until it fills a segment.
+    /// topic's `retention.bytes` is the minimum to retain: the log may exceed it by one segment.
     fn retention_bytes(&self, segment_bytes: u64) -> Option<usize> {
         let is_option = |it: &Definition| {
             self.defaults.value(it).1 == Source::Broker && self.defaults.configured(it).is_none()

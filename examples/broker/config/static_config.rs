@@ -1,6 +1,6 @@
 //! Kafka's static broker configs, from `--config KEY=VALUE`.
 //!
-//! A config that has an effect here is validated. Any other config is accepted with a warning, so
+//! A config that this broker supports is validated. Any other config is ignored with a warning, so
 //! that the lines of a `server.properties` can be passed unchanged.
 
 use super::definitions::DEFINITIONS;
@@ -78,7 +78,7 @@ const CONFIGS: &[(&str, Kind)] = &[
     ("transactional.id.expiration.ms", POSITIVE_INT),
 ];
 
-/// The topic configs that have an effect. Their broker synonyms have an effect too.
+/// The supported topic configs. Their broker synonyms are supported too.
 pub(super) const TOPIC_CONFIGS: &[&str] = &[
     "cleanup.policy",
     "compression.type",
@@ -98,7 +98,7 @@ pub(super) const TOPIC_CONFIGS: &[&str] = &[
     "segment.ms",
 ];
 
-/// The type of a broker config, or `None` if it has no effect.
+/// The type of a broker config, or `None` if the broker ignores the config.
 fn kind(name: &str) -> Option<Kind> {
     let own = CONFIGS.iter().find(|(known, _)| *known == name).map(|(_, kind)| *kind);
     let mut of_topics = DEFINITIONS.iter().filter(|it| TOPIC_CONFIGS.contains(&it.name));
@@ -127,7 +127,7 @@ impl FromIterator<(String, String)> for StaticConfig {
 }
 
 impl StaticConfig {
-    /// The keys that have no effect.
+    /// The names of the configs that are set, but that the broker ignores.
     pub(crate) fn ignored(&self) -> impl Iterator<Item = &str> {
         self.0.keys().map(String::as_str).filter(|name| kind(name).is_none())
     }

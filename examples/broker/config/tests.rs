@@ -1,4 +1,4 @@
-//! What each config does to a topic, and Kafka's messages for invalid values.
+//! Tests the effect of each config on a topic, and Kafka's error messages for invalid values.
 
 use super::alter::Change;
 use super::definitions::{DEFINITIONS, find};
@@ -23,7 +23,7 @@ fn topic_config(pairs: &[(&str, &str)]) -> TopicConfig {
     TopicConfig::new(&defaults(), overrides(pairs)).unwrap()
 }
 
-/// A batch of one record, whose timestamp is `later` milliseconds after `NOW`.
+/// A batch of one record, whose timestamp is `delta_ms` after `NOW`.
 fn batch(value: &[u8], later: i64) -> Vec<u8> {
     one_record(NOW.saturating_add(later), value)
 }

@@ -25,7 +25,7 @@ pub(crate) enum Kind {
     OffsetReset,
     /// A comma-separated list of these strings, or of any strings if the slice is empty.
     ListOf(&'static [&'static str]),
-    /// Replicas as `PARTITION:BROKER`, with commas between them, or `*`.
+    /// A comma-separated list of `PARTITION:BROKER`, or `*`.
     Replicas,
 }
 

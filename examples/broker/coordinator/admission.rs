@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep};
 const RETRY_BACKOFF: Duration = Duration::from_millis(20);
 const RETRY_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// The version of `AddPartitionsToTxn` in which this broker sends requests to itself.
+/// The `AddPartitionsToTxn` version that is used when the coordinator is on this broker.
 const VERSION: i16 = 5;
 
 impl Coordinators {
@@ -71,7 +71,7 @@ impl Coordinators {
         batch.results(response.as_ref()).map(|((), code)| code).collect()
     }
 
-    /// Serves the request as if another broker had sent it.
+    /// Serves the request on a local transaction coordinator, as if another broker had sent it.
     async fn add_partitions(
         &self,
         topics: &Topics,

@@ -9,10 +9,11 @@ use kafka_coordination::transaction::{TransactionConfig, TransactionConfigError}
 /// The maximum number of transactional ids per coordinator, since clients choose the ids.
 const MAX_IDS: usize = 100_000;
 
-/// How long a plugin call that `--stall-plugin` has stalled blocks its group.
+/// The timeout of a plugin call. A call that `--stall-plugin` has stalled blocks its group this
+/// long.
 const PLUGIN_TIMEOUT_MS: u32 = 600_000;
 
-/// The least memory that a coordinator may use, however many partitions share a limit.
+/// The lower bound of one coordinator's memory limit, regardless of the partition count.
 const MIN_SHARE: usize = 1 << 20;
 
 /// Divides a memory limit among the coordinators of `partitions` partitions.
@@ -30,8 +31,8 @@ pub(super) fn groups(args: &Args) -> Result<GroupConfig, GroupConfigError> {
     config.validate().map(|()| config)
 }
 
-/// The topology description config. Plugin calls complete under their shard's lock, so a new shard
-/// need not wait for earlier calls.
+/// The topology description config. Plugin calls complete under their shard's lock, so a newly
+/// elected shard need not wait for the calls of the previous shard.
 pub(super) fn topology(args: &Args) -> TopologyConfig {
     let config = TopologyConfig::default()
         .with_plugin(Plugin::Present(Fencing::Lifetime { lifetime_ms: 0 }))

@@ -18,7 +18,7 @@ use kafka_coordination::{Clock, RequestId, SystemClock};
 use std::sync::Arc;
 use tracing::error;
 
-/// What the group coordinators of this broker share.
+/// The configs and the plugin that the group coordinators of this broker share.
 #[derive(Debug)]
 pub(super) struct Shared {
     pub(super) config: GroupConfig,
@@ -28,7 +28,7 @@ pub(super) struct Shared {
     pub(super) plugin: Plugin,
 }
 
-/// The groups of one partition of `__consumer_offsets`.
+/// The group coordinator of one partition of `__consumer_offsets`.
 #[derive(Debug)]
 pub(super) struct Groups {
     shard: GroupShard,
@@ -45,7 +45,7 @@ impl Groups {
         self.with_env(|shard, env| shard.coordinator().image_changed(changes, env));
     }
 
-    /// Applies the configs of the groups among these resources. Members get a new heartbeat
+    /// Applies the configs of each `GROUP` resource in `resources`. Members get a new heartbeat
     /// interval and session timeout with their next heartbeat.
     ///
     /// As in Kafka, these configs are cluster metadata: a group need not exist to have configs, and

@@ -2,9 +2,9 @@
 //! resignation.
 //!
 //! A coordinator runs under a mutex, on whichever task has input for it: a request, a metadata
-//! update, or its own task for deadlines and for the high watermark. That task then polls the
-//! coordinator. So a write that needs no follower is committed, and its response ready, when the
-//! call returns.
+//! update, or the coordinator's background task, which handles deadlines and high watermark
+//! changes. The same task then polls the coordinator. So with a single replica, a write is
+//! committed and its response is ready when the call returns.
 //!
 //! A coordinator's mutex is locked before its partition's mutex, and never together with the mutex
 //! of another coordinator.
@@ -35,7 +35,7 @@ pub(super) type Output<C> = <<C as Coordinator>::Shard as Shard>::Output;
 /// A group or transaction coordinator shard, with the broker's state for it.
 pub(super) trait Coordinator: Debug + Send + Sized + 'static {
     type Shard: Shard;
-    /// The configs of all coordinators of this kind, and the parts that execute their outputs.
+    /// The configs of all coordinators of this type, and the components that execute their outputs.
     type Shared: Debug + Send + Sync;
     const TYPE: CoordinatorType;
 
@@ -73,7 +73,8 @@ pub(super) trait Coordinator: Debug + Send + Sized + 'static {
     fn execute(hosted: &Arc<Hosted<Self>>, outputs: Vec<Output<Self>>) -> Vec<Output<Self>>;
 }
 
-/// All group coordinators, or all transaction coordinators, of this broker.
+/// All group coordinators, or all transaction coordinators, of this broker. Kafka:
+/// `CoordinatorRuntime`.
 #[derive(Debug)]
 pub(super) struct Host<C: Coordinator> {
     pub(super) shared: Arc<C::Shared>,
@@ -82,7 +83,7 @@ pub(super) struct Host<C: Coordinator> {
     coordinators: Mutex<Coordinators<Arc<Hosted<C>>>>,
 }
 
-/// The coordinator of one partition in one leader epoch.
+/// The coordinator of one partition in one leader epoch. Kafka: `CoordinatorContext`.
 #[derive(Debug)]
 pub(super) struct Hosted<C: Coordinator> {
     pub(super) shared: Arc<C::Shared>,
@@ -114,7 +115,8 @@ impl<C: Coordinator> Host<C> {
         Arc::new(Self { shared: Arc::new(shared), clock, spawner, coordinators })
     }
 
-    /// Replaces the coordinator of a partition by a new one, which loads in its own task.
+    /// Replaces the coordinator of a partition with a new coordinator, which loads in a background
+    /// task.
     pub(super) fn elect(self: &Arc<Self>, topics: &Topics, index: u32, epoch: i32) {
         let Ok(partition) = topics.partition(C::Shard::TOPIC, index.cast_signed()) else { return };
         let count = topics.coordinator_partition_count(C::TYPE);
@@ -141,7 +143,8 @@ impl<C: Coordinator> Host<C> {
             previous.close();
         }
         if is_empty {
-            // Nothing to replay, so the request that has created the topic can be served at once.
+            // There is nothing to replay, so the request that created the topic can be served
+            // immediately.
             hosted.finish_load();
         }
         self.spawner.spawn(hosted.run());
@@ -193,13 +196,13 @@ impl<C: Coordinator> Host<C> {
     }
 }
 
-/// Waits for the reply to a call that has [started](Host::start).
+/// Waits for the reply to a call from [`Host::start`].
 pub(super) async fn reply(receiver: Receiver<Reply>) -> Reply {
     receiver.await.unwrap_or_else(|_resigned| ErrorCode::NotCoordinator.into())
 }
 
 impl<C: Coordinator> Hosted<C> {
-    /// The coordinator's task: loads it, and drives it until it resigns.
+    /// The background task: loads the coordinator, and drives it until it resigns.
     async fn run(self: Arc<Self>) {
         if self.needs_load() {
             let hosted = Arc::clone(&self);
@@ -241,7 +244,8 @@ impl<C: Coordinator> Hosted<C> {
         lock(&self.state).as_ref().is_some_and(|state| !state.is_replayed)
     }
 
-    /// Replays the log to its end. The lock is released between batches, for metadata updates.
+    /// Replays the log to its end. The coordinator's lock is released between batches, so that
+    /// metadata updates are not blocked.
     fn load(self: &Arc<Self>) -> io::Result<()> {
         let started = Instant::now();
         let end_offset = self.partition.log().state.end_offset();
@@ -260,8 +264,8 @@ impl<C: Coordinator> Hosted<C> {
         Ok(())
     }
 
-    /// Marks the shard as loaded, so that it receives requests. It serves them once its log is
-    /// committed.
+    /// Marks the shard as loaded, so that requests are routed to it. The shard serves them once the
+    /// high watermark has reached the replayed records.
     fn finish_load(self: &Arc<Self>) {
         let outputs = self.poll_with(Priority::Cleanup, |state| {
             state.is_replayed = true;

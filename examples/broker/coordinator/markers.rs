@@ -18,17 +18,17 @@ use std::time::Duration;
 use tokio::time::sleep;
 use tracing::error;
 
-/// The coordinator retries a failed marker at once, when the metadata may still name the same
-/// leader. So a failure is reported after this delay.
+/// The delay before a failed marker is reported. The coordinator retries immediately, and without
+/// the delay the metadata might still have the same leader.
 const BACKOFF: Duration = Duration::from_millis(50);
 
 const WRITTEN: MarkOutcome = MarkOutcome::Answered(ErrorCode::None);
 
-/// Identifies the coordinator that has sent a marker, without keeping it alive.
+/// A weak reference to the transaction coordinator that has sent a marker.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Sender(Weak<Hosted<Transactions>>);
 
-/// The destinations of markers. Kafka: `TransactionMarkerChannelManager`.
+/// Routes markers to their partition leaders. Kafka: `TransactionMarkerChannelManager`.
 #[derive(Debug)]
 pub(super) struct MarkerRouter {
     pub(super) cache: Arc<MetadataCache>,

@@ -4,8 +4,8 @@
 //! The crate has the coordinator logic, and turns requests into [`Call`]s. This module adds locks,
 //! tasks and waiting:
 //!
-//! - [`host`] elects, loads, polls and resigns both kinds of coordinator;
-//! - [`groups`] and [`transactions`] have the environment and the outputs of each kind;
+//! - [`host`] elects, loads, polls and resigns both types of coordinator;
+//! - [`groups`] and [`transactions`] supply the environment and execute the outputs of each type;
 //! - [`markers`] sends transaction markers to partition leaders, and [`admission`] sends
 //!   `AddPartitionsToTxn` to transaction coordinators, on this broker or another;
 //! - [`configs`] has the coordinators' static configs, and [`regexes`] resolves regex
@@ -59,7 +59,7 @@ pub(crate) struct Coordinators {
     cache: Arc<MetadataCache>,
     producer_ids: Arc<ProducerIds>,
     clock: SystemClock,
-    /// Whether other brokers can take over the partitions.
+    /// Whether the broker is in a cluster, where other brokers can become the partitions' leaders.
     is_member: bool,
 }
 
@@ -97,8 +97,8 @@ impl Coordinators {
         Ok(Self { groups, transactions, channels, cache, producer_ids, clock, is_member })
     }
 
-    /// Starts a coordinator: this broker leads a partition of an internal topic in a new leader
-    /// epoch.
+    /// Starts a coordinator, when this broker leads a partition of an internal topic in a new
+    /// leader epoch.
     pub(crate) fn elect(&self, kind: CoordinatorType, partition: u32, epoch: i32) {
         if kind == CoordinatorType::Transaction {
             self.transactions.elect(&self.cache.topics(), partition, epoch);
@@ -108,7 +108,7 @@ impl Coordinators {
         }
     }
 
-    /// Stops a coordinator: another broker leads the partition from this epoch on, or the replica
+    /// Stops a coordinator, when another broker leads the partition from `epoch` on, or the replica
     /// was removed.
     pub(crate) fn resign(&self, kind: CoordinatorType, partition: u32, epoch: Option<i32>) {
         if kind == CoordinatorType::Transaction {
@@ -153,8 +153,9 @@ impl Coordinators {
         }
     }
 
-    /// Loads the coordinators of a single node before it serves, so that a corrupt log fails
-    /// startup. `ensure_topic` creates the topic into which old transactions are imported.
+    /// Loads the coordinators of a single node before it serves requests, so that a corrupt log
+    /// fails startup. `ensure_topic` creates the topic into which the transactions of version 0.1.0
+    /// are imported.
     pub(crate) fn load(
         &self,
         store: Option<&Store>,
@@ -229,7 +230,7 @@ impl Coordinators {
     }
 }
 
-/// A call that has started.
+/// A call in progress, on this broker or another.
 #[derive(Debug)]
 enum Started {
     Local(Pending),
@@ -237,7 +238,7 @@ enum Started {
     Admission(AdmissionCall),
 }
 
-/// A call that has started on this broker.
+/// The reply to a call on this broker, which may not be ready yet.
 #[derive(Debug)]
 enum Pending {
     Ready(Reply),
@@ -264,7 +265,7 @@ impl Pending {
         Self::Ready(code.into())
     }
 
-    /// The reply, if there is no need to wait for it.
+    /// Returns the reply if it is ready, otherwise `Err(self)`.
     #[allow(clippy::result_large_err, reason = "it is the call itself, and no error")]
     fn try_reply(self) -> Result<Reply, Self> {
         match self {

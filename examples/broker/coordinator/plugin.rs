@@ -6,7 +6,7 @@
 //!
 //! In a cluster each broker has its own plugin, which evicts a partition's descriptions when the
 //! partition's leader changes. The first `StreamsGroupDescribe` on the new leader then finds no
-//! description, and makes the coordinator request it again.
+//! description, so the coordinator asks a member to push the description again.
 
 use crate::storage::disk;
 use crate::sync::lock;
@@ -85,8 +85,8 @@ impl Stored {
 }
 
 impl Plugin {
-    /// Reads the descriptions in the directory, if there is one. A damaged file is skipped: a
-    /// member pushes its description again.
+    /// Reads the descriptions in the directory, if there is one. A corrupt file is skipped: a
+    /// member of the group pushes the description again.
     pub(crate) fn open(directory: Option<PathBuf>, stall: Option<Stall>) -> io::Result<Self> {
         let mut state = State::default();
         if let Some(directory) = &directory {
@@ -130,8 +130,8 @@ impl Plugin {
         }
     }
 
-    /// Evicts the descriptions of the matching groups, which another broker may change. Only for a
-    /// plugin without files.
+    /// Evicts the descriptions of the matching groups, which another broker may change. Deletes no
+    /// files, so it is only for a plugin without a directory.
     pub(super) fn evict(&self, should_evict: impl Fn(&str) -> bool) {
         let State { groups, bytes, .. } = &mut *lock(&self.state);
         for (group_id, stored) in groups.extract_if(|group_id, _| should_evict(group_id)) {

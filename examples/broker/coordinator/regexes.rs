@@ -19,8 +19,8 @@ pub(crate) fn is_valid_regex(regex: &str) -> bool {
     Pattern::new(regex, Alphabet::Ascii).is_some()
 }
 
-/// Reports the topics that each regular expression of a group matches, or `None` if that would take
-/// too long.
+/// Calls `report` with the topics that each regular expression of a group matches, or with `None`
+/// if that needs more than `MAX_MATCHES` attempts.
 pub(super) fn resolve(
     group_id: &str,
     regexes: &[Box<str>],

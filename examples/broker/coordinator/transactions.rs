@@ -15,7 +15,7 @@ use kafka_coordination::wire::dispatch::Reply;
 use kafka_coordination::{Clock, RequestId, SystemClock, TransactionVersion};
 use std::sync::Arc;
 
-/// What the transaction coordinators of this broker share.
+/// The config and the components that the transaction coordinators of this broker share.
 #[derive(Debug)]
 pub(super) struct Shared {
     pub(super) config: TransactionConfig,
@@ -25,7 +25,7 @@ pub(super) struct Shared {
     pub(super) markers: MarkerRouter,
 }
 
-/// The transactional ids of one partition of `__transaction_state`.
+/// The transaction coordinator of one partition of `__transaction_state`.
 #[derive(Debug)]
 pub(super) struct Transactions {
     shard: TransactionShard,

@@ -8,11 +8,11 @@ use kafka_coordination::fetch::FetchMetadata;
 use kafka_coordination::wire::fetch::{FetchSender, with_request};
 use kafka_protocol::messages::FetchRequest;
 
-/// After how many incremental fetches a client gets each error.
+/// The number of incremental fetches after which a client gets each error.
 const BEFORE_INVALID_EPOCH: u64 = 3;
 const BEFORE_ID_NOT_FOUND: u64 = 6;
 
-/// The errors that each client program gets once.
+/// The errors to inject, once for each client software name and version.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SessionFaults {
     /// `INVALID_FETCH_SESSION_EPOCH` (71).

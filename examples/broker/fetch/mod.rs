@@ -4,8 +4,8 @@
 //!    without a session, or an error.
 //! 2. [`FetchCache::visit`] lists the partitions to read. For an idle session it lists only the
 //!    partitions that are marked as changed.
-//! 3. The broker [`read`]s the partitions. If there are too few records it waits ([`waiting`]), and
-//!    repeats steps 2 and 3.
+//! 3. The broker [`read`]s the partitions. If it has read less than `min_bytes`, the fetch waits
+//!    ([`waiting`]), and steps 2 and 3 are repeated.
 //! 4. [`FetchCache::finish`] selects the partitions of the response ([`respond`]), and updates the
 //!    session.
 //!
@@ -72,16 +72,16 @@ impl Fetched {
     }
 }
 
-/// The partitions to read, and the topics in which to find them.
+/// The partitions to read, and the snapshot of the topics in which to look them up.
 struct Visit {
     topics: Arc<Topics>,
     to_read: Vec<PartitionToRead>,
 }
 
 impl Visit {
-    /// Get `topics` while the cache is locked. A metadata update publishes the topics first and
-    /// marks the changed partitions afterwards, so a visit that has consumed a mark must see the
-    /// new topics.
+    /// The caller must get `topics` while the cache is locked. A metadata update publishes the
+    /// topics first and marks the changed partitions afterwards, so a visit that has consumed a
+    /// mark must see the new topics.
     fn new(cache: &mut FetchCache, context: &FetchContext, topics: Arc<Topics>) -> Self {
         Self { topics, to_read: cache.visit(context).map(PartitionToRead::from).collect() }
     }
@@ -184,11 +184,11 @@ impl FetchHandler<'_> {
                 continue;
             }
             match &waiter {
-                // Later changes wake the waiter. One more read catches changes made before it
-                // registered.
+                // Changes after the registration wake the waiter. One more read catches the changes
+                // before the registration.
                 None => waiter = Some(self.sessions().waiting.register(context, &visit.to_read)),
                 Some(waiter) => {
-                    // A wait may be long, and must keep no deleted records or topics alive.
+                    // A wait may be long, and must not keep deleted records or topics in memory.
                     drop((pass, visit));
                     tokio::select! {
                         () = waiter.woken() => {}

@@ -14,10 +14,11 @@ use kafka_protocol::messages::FetchRequest;
 const MAX_BYTES: usize = 55 << 20;
 /// An upper bound on the size of the fixed fields of a response, or of a partition with its topic.
 const FIXED_FIELDS_BYTES: usize = 80;
-/// The first version whose errors name the current leader (KIP-951).
+/// The first version with the current leader in partition errors (KIP-951).
 const FIRST_WITH_LEADER: i16 = 16;
 
-/// A partition to read. It is owned, since the cache is not locked while the broker reads.
+/// A partition to read. It borrows nothing from the cache, which is not locked while the broker
+/// reads.
 #[derive(Clone, Debug)]
 pub(super) struct PartitionToRead {
     slot: Slot,
@@ -35,7 +36,7 @@ impl From<FetchPartition<'_>> for PartitionToRead {
     }
 }
 
-/// The result for a partition. Its records are in pieces that are shared with the log.
+/// The read result of a partition. Its records are in buffers that are shared with the log.
 #[derive(Debug)]
 pub(super) struct ReadResult {
     pub(super) topic_id: TopicId,
@@ -44,7 +45,8 @@ pub(super) struct ReadResult {
     pub(super) result: FetchResult<Vec<Bytes>>,
 }
 
-/// The results of one pass: for the cache, and in the same order for the client.
+/// The results of one pass: `reads` for the session cache, and `results` in the same order for the
+/// response.
 #[derive(Debug, Default)]
 pub(super) struct ReadPass {
     pub(super) reads: Vec<PartitionRead>,
@@ -53,7 +55,7 @@ pub(super) struct ReadPass {
     min_bytes: usize,
     /// The number of partitions that are missing from the metadata. They do not shorten the wait.
     pub(super) missing: usize,
-    /// Whether a result has to reach the client at once.
+    /// Whether a partition's result completes the fetch regardless of `min_bytes`.
     is_urgent: bool,
 }
 
@@ -166,8 +168,8 @@ impl ReadPass {
     }
 
     /// Whether to respond now. `partitions` is the partition count of the whole session, not of
-    /// this pass: an idle session has nothing to read, and must wait. Partitions with errors are
-    /// visited every time, so the pass includes all missing partitions.
+    /// this pass: an idle session has nothing to read, and must wait. The cache lists partitions
+    /// with errors in every pass, so the pass includes all missing partitions.
     pub(super) fn is_due(&self, partitions: usize) -> bool {
         self.missing >= partitions || self.is_urgent || self.bytes >= self.min_bytes
     }

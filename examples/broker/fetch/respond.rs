@@ -13,7 +13,7 @@ use kafka_coordination::wire::partition::partition_data;
 use kafka_protocol::messages::FetchResponse;
 use std::collections::BTreeSet;
 
-/// The first version that names topics by id.
+/// The first version with topic ids instead of topic names.
 const FIRST_WITH_IDS: i16 = 13;
 
 impl FetchHandler<'_> {

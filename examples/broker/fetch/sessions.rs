@@ -13,12 +13,13 @@ use std::sync::Mutex;
 
 #[derive(Debug)]
 pub(crate) struct Sessions {
-    /// Locked for single calls, never while the broker reads or waits.
+    /// Locked for one call at a time, never while the broker reads or waits.
     pub(super) cache: Mutex<FetchCache>,
     /// Generates session ids. Locked only while the cache is locked.
     pub(super) random: Mutex<HostRandom>,
     pub(super) waiting: Waiting,
-    /// Hashes a client's address and id to the principal that owns its sessions.
+    /// Hashes a client's IP address and `client.id` to the principal that owns the client's
+    /// sessions.
     pub(super) principals: RandomState,
 }
 

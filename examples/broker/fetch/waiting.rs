@@ -1,4 +1,5 @@
-//! Delayed fetches, which wait for records, and how they are woken. Kafka: `DelayedFetch`.
+//! The fetch purgatory: delayed fetches, which wait for records, and how they are woken. Kafka:
+//! `DelayedOperationPurgatory` and `DelayedFetch`.
 //!
 //! An incremental fetch waits until the cache reports that a partition of its session has changed.
 //! A full or sessionless fetch registers for each of its partitions.
@@ -12,7 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use tokio::sync::Notify;
 
-/// What a fetch may wait for.
+/// A key that a delayed fetch watches. Kafka: `DelayedOperationKey`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Key {
     /// A session, by its id.
@@ -21,13 +22,13 @@ enum Key {
     Partition(TopicName, i32),
 }
 
-/// All waiting fetches.
+/// All delayed fetches.
 #[derive(Debug, Default)]
 pub(super) struct Waiting {
     waiters: Mutex<Waiters>,
-    /// The number of fetches that wait on partition keys. It is usually 0, which an append can
-    /// check without a lock. A fetch re-reads after it has registered, so the lock of the replicas
-    /// orders the registration and the append.
+    /// The number of fetches that watch partition keys. It is usually 0, which an append can check
+    /// without a lock. No append is missed: a fetch re-reads after it has registered, and both that
+    /// read and the append lock `Replicas`.
     for_partitions: AtomicUsize,
 }
 
@@ -49,7 +50,7 @@ impl Waiters {
     }
 }
 
-/// A waiting fetch. Dropping it ends the wait.
+/// A delayed fetch. Dropping it removes the fetch from the purgatory.
 #[derive(Debug)]
 pub(super) struct Waiter<'a> {
     waiting: &'a Waiting,
@@ -102,7 +103,7 @@ impl Waiting {
         }
     }
 
-    /// Wakes the fetches that wait for this partition without a session.
+    /// Wakes the full and sessionless fetches that wait for this partition.
     pub(super) fn wake_partition(&self, topic: &TopicName, partition: i32) {
         if self.for_partitions.load(Ordering::SeqCst) > 0 {
             self.wake(&Key::Partition(topic.clone(), partition));
@@ -118,7 +119,7 @@ impl Waiting {
 }
 
 impl Waiter<'_> {
-    /// Completes once something has changed since the last call.
+    /// Completes once the fetch has been woken since the last call.
     pub(super) async fn woken(&self) {
         self.signal.notify.notified().await;
     }

@@ -7,7 +7,7 @@ const MEMORY: usize = 1 << 30;
 /// The limit on open files to request, and to assume if the system reports none.
 const FILES: usize = 1 << 20;
 
-/// Half of the memory that the machine has, or that its container may take.
+/// Half of the machine's memory, or half of the cgroup memory limit if that is lower.
 pub(crate) fn memory() -> usize {
     let limits = ["/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes"];
     let limits =
@@ -22,7 +22,7 @@ fn total(meminfo: &str) -> Option<usize> {
     line.trim().strip_suffix("kB")?.trim_end().parse::<usize>().ok()?.checked_mul(1_024)
 }
 
-/// How many files and connections the process may have open, after raising the soft limit.
+/// Raises the soft limit on file descriptors, and returns the resulting limit.
 pub(crate) fn open_files() -> usize {
     let limit = rlimit::increase_nofile_limit(FILES as u64).ok();
     limit.and_then(|limit| limit.try_into().ok()).unwrap_or(FILES)

@@ -17,7 +17,7 @@ const CONNECTION_BYTES: usize = 3 << 10;
 /// The limits, in bytes unless stated otherwise.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
-    /// The batches of clients' topics.
+    /// The record batches of all topics except the internal topics.
     pub(crate) records: usize,
     /// The logs of `__consumer_offsets`, and of `__transaction_state`.
     pub(crate) group_log: usize,

@@ -9,7 +9,7 @@ use std::io;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-/// Stores the changes of the metadata, and allocates producer ids.
+/// Persists metadata changes, and allocates blocks of producer ids.
 #[derive(Debug)]
 pub(crate) enum Journal {
     InFiles(Mutex<Metadata>, Arc<Store>),
@@ -18,7 +18,7 @@ pub(crate) enum Journal {
 }
 
 impl Journal {
-    /// Reads the journal. `cluster_id` applies if there is none yet. Changes no file.
+    /// Reads the journal. `cluster_id` is used only if no journal exists yet. Changes no file.
     pub(super) fn open(store: Option<&Arc<Store>>, cluster_id: &str) -> io::Result<Self> {
         let Some(store) = store else { return Ok(Self::InMemory(AtomicI64::new(0))) };
         let metadata = Metadata::open(store, cluster_id.to_owned())?;

@@ -1,6 +1,7 @@
-//! The broker as a member of a cluster, from its registration to its shutdown.
+//! The lifecycle of a broker in a cluster, from its registration to its shutdown. Kafka:
+//! `BrokerLifecycleManager`.
 //!
-//! 1. It follows the metadata log to its end, and [checks](super::membership_error) that it is
+//! 1. The broker catches up with the metadata log, and [checks](super::membership_error) that it is
 //!    compatible with the cluster.
 //! 2. It registers, and sends heartbeats from then on. Heartbeats never wait for a metadata update.
 //! 3. With the first image that has its registration, it opens its logs and reports which directory
@@ -59,7 +60,7 @@ struct Member<'a> {
     fatal: Mutex<Option<MembershipError>>,
 }
 
-/// Runs the broker's lifecycle. `serve` is called when it is unfenced.
+/// Runs the broker's lifecycle. `serve` is called when the broker is unfenced.
 pub(crate) async fn run(
     quorum: &Quorum,
     advertised: &Endpoint,
@@ -182,7 +183,8 @@ impl Member<'_> {
         self.stop.send_modify(|stop| *stop = how.max(*stop));
     }
 
-    /// Executes the effects of the lifecycle. Each request times out after one heartbeat interval.
+    /// Sends the registration and heartbeat requests that the lifecycle emits. Each request times
+    /// out after one heartbeat interval.
     async fn send_heartbeats(&self, interval: Duration) {
         let (controller, id) = (&self.quorum.controller, self.quorum.node().id);
         let mut failure = None;
@@ -233,7 +235,7 @@ impl Member<'_> {
         });
     }
 
-    /// Applies the updates of the image, until the lifecycle has ended.
+    /// Applies metadata updates until the broker shuts down.
     async fn apply_updates(&self) -> Result<(), MembershipError> {
         while *self.state.borrow() != BrokerState::ShuttingDown {
             let update = lock(&self.quorum.loader).publish();
@@ -291,7 +293,8 @@ impl Member<'_> {
         Ok(())
     }
 
-    /// Makes the broker ready, and serves once it is unfenced.
+    /// Asks to be unfenced once the logs are open and their directories are assigned, and then
+    /// calls `serve`. Also sends the background requests to the controller.
     async fn serve(&self, serve: impl FnOnce()) {
         until(&self.epoch, Option::is_some).await;
         let Some(epoch) = *self.epoch.borrow() else { return };
@@ -336,7 +339,7 @@ impl Member<'_> {
     }
 }
 
-/// Runs work that reads or writes files on a thread of its own.
+/// Runs file I/O on a blocking thread.
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> Result<T, MembershipError> {

@@ -1,4 +1,5 @@
-//! Why the broker does not join a cluster, or leaves it. Each message names the remedy.
+//! The errors that keep the broker from joining a cluster, or make it leave. Each message includes
+//! the remedy.
 
 use super::ClusterArgs;
 use crate::storage::disk;

@@ -4,8 +4,8 @@
 //! [applies](publisher) their updates one at a time. The records have one of two sources:
 //!
 //! - A single node is a cluster of one broker, whose [`local`] controller writes the records.
-//! - A [`member`] of a cluster fetches the records from Kafka's controllers, as an [`observer`] of
-//!   the metadata log.
+//! - A broker in a cluster ([`member`]) fetches the records from Kafka's controllers, as an
+//!   [`observer`] of the metadata log.
 
 mod journal;
 pub(crate) mod local;
@@ -48,7 +48,8 @@ pub(crate) enum StoredMetadata {
     Member(Identity),
 }
 
-/// What a member of a cluster has in place of a local controller.
+/// The metadata source of a broker in a cluster: the controller quorum, and the broker's
+/// state for it.
 #[derive(Debug)]
 pub(crate) struct Quorum {
     pub(crate) controller: Arc<Controller>,
@@ -56,7 +57,7 @@ pub(crate) struct Quorum {
     publisher: Arc<Publisher>,
     args: ClusterArgs,
     static_config: StaticConfig,
-    /// `--partitions`.
+    /// The partition count of auto-created topics, from `--partitions`.
     default_partitions: i32,
     identity: Identity,
     loader: Mutex<MetadataLoader>,
@@ -97,7 +98,8 @@ impl StoredMetadata {
         }
     }
 
-    /// Starts the source. A single node opens its logs now, and a member once it has caught up.
+    /// Starts the source. A single node opens its logs now. A broker in a cluster opens them once
+    /// it has caught up with the metadata log.
     pub(crate) fn start(
         self,
         args: &Args,
@@ -143,7 +145,7 @@ impl MetadataSource {
         }
     }
 
-    /// Kafka's controllers, unless the broker is a single node.
+    /// The channel to the active controller, or `None` on a single node.
     pub(crate) fn controller(&self) -> Option<&Controller> {
         match self {
             Self::Local(_) => None,
@@ -151,8 +153,8 @@ impl MetadataSource {
         }
     }
 
-    /// Auto-creates a topic, unless it exists by now. On a single node it exists when this returns;
-    /// in a cluster it appears in a later image.
+    /// Auto-creates a topic, unless it already exists. On a single node the topic exists when this
+    /// returns; in a cluster it appears in a later image.
     pub(crate) fn ensure_topic(&self, name: &str) -> Result<(), ErrorCode> {
         match self {
             Self::Local(local) => local.create_missing_topic(name),
@@ -171,7 +173,7 @@ impl MetadataSource {
 }
 
 impl Quorum {
-    /// The task that sends the requests of this member's replicas.
+    /// Creates the task that sends the replication requests of this broker's replicas.
     pub(crate) fn replicator(&self) -> Replicator {
         Replicator {
             replicas: Arc::clone(&self.publisher.replicas),

@@ -1,8 +1,8 @@
-//! Following the metadata log of Kafka's controllers, as an observer without a disk.
+//! Replicating the metadata log of Kafka's controllers, as a Raft observer that persists nothing.
 //!
 //! At each startup the broker fetches the latest snapshot and the log after it. Committed records
-//! go to the loader. The [member](super::member) applies the loader's updates independently, so a
-//! slow update never delays the discovery of the active controller.
+//! go to the `MetadataLoader`. The [`member`](super::member) module applies the loader's updates
+//! independently, so a slow update never delays the discovery of the active controller.
 
 use super::membership_error::MembershipError;
 use super::{ClusterArgs, Quorum};

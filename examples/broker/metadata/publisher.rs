@@ -33,7 +33,7 @@ const MAX_INTERNAL: usize = 8 << 10;
 /// The replicas that an update adds (`Some`) or removes, by topic and index.
 type ReplicaChanges = BTreeMap<TopicId, Vec<(i32, Option<Arc<Partition>>)>>;
 
-/// The parts of the broker that follow the metadata.
+/// The components of the broker that metadata updates are applied to.
 #[derive(Debug)]
 pub(crate) struct Publisher {
     pub(crate) cache: Arc<MetadataCache>,
@@ -44,16 +44,16 @@ pub(crate) struct Publisher {
     pub(crate) stats: Arc<Stats>,
     /// The default configs of topics and groups.
     pub(crate) defaults: Defaults,
-    /// The memory limit for topics without their records.
+    /// The memory limit for topics, excluding their records.
     pub(crate) topic_bytes_max: usize,
     /// The topic memory beyond `topic_bytes_max`, which counts against the memory for records.
     pub(crate) topic_memory: Mutex<Allocation>,
 }
 
 impl Publisher {
-    /// Recovers the logs of the first image, and applies it. No file is changed unless all logs are
-    /// valid. `is_unclean` is set for a member that registers without a clean shutdown, and so
-    /// leaves all ISRs.
+    /// Recovers the logs of the first image, and applies that image. No file is changed unless all
+    /// logs are valid. `is_unclean` is set for a broker in a cluster that registers after an
+    /// unclean shutdown, and so leaves all ISRs.
     pub(crate) fn open(&self, update: &ImageUpdate, is_unclean: bool) -> io::Result<()> {
         let steps = self.replicas.update(|replication, now| replication.apply(update, now));
         let high_watermarks = self.logs.high_watermarks()?;
@@ -78,7 +78,7 @@ impl Publisher {
         let steps = self.replicas.update(|replication, now| replication.apply(update, now));
         let (before, mut replicas) = (self.cache.topics(), ReplicaChanges::new());
         for (ReplicaChange { id, topic, .. }, config) in self.opened(update.image(), &steps) {
-            // A replica whose storage has failed is opened again from its files.
+            // A replica whose storage has failed is reopened from its files.
             if let Some(failed) = before.partition_by_id(*id) {
                 failed.remove(RemovalReason::StorageFailure);
             }
@@ -113,8 +113,8 @@ impl Publisher {
         flushed.and(checkpointed).and_then(|()| self.store.as_ref().map_or(Ok(()), |it| it.sync()))
     }
 
-    /// Whether there is memory for a topic to grow by `more` bytes. Beyond their own limit, topics
-    /// take up to half of the memory for records.
+    /// Whether there is memory for a topic to grow by `additional` bytes. Beyond `topic_bytes_max`,
+    /// topics may use up to half of the memory for records.
     pub(super) fn has_room(&self, topics: &Topics, name: &str, more: usize) -> bool {
         let records = &self.logs.clients.records;
         let excess = (topics.memory + more).saturating_sub(self.topic_bytes_max);
@@ -212,7 +212,8 @@ impl Publisher {
         }
     }
 
-    /// The topics of the new image, with their configs and with these changes of their replicas.
+    /// Builds the topics of the new image, with their configs, and with the added and removed
+    /// `replicas`.
     fn next_topics(
         &self,
         before: &Topics,

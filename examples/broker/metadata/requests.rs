@@ -1,4 +1,4 @@
-//! A member's background requests to the controller: directory assignments, topic auto-creation,
+//! The broker's background requests to the controller: directory assignments, topic auto-creation,
 //! and blocks of producer ids.
 
 use super::Quorum;
@@ -115,7 +115,7 @@ fn hint(topic: &str, error: ErrorCode) -> String {
     prefix.map(hint).unwrap_or_default()
 }
 
-/// Builds a `CreateTopics` entry from the broker's configs. -1 stands for the controller's default.
+/// Builds a `CreateTopics` entry from the broker's configs. -1 selects the controller's default.
 fn creatable(quorum: &Quorum, name: &str) -> CreatableTopic {
     let static_config = &quorum.static_config;
     let Some((kind, prefix)) = internal(name) else {

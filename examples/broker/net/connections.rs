@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
-/// How long a connection must have been idle to be closed.
+/// The minimum idle time before a connection can be evicted.
 const MIN_IDLE: Duration = Duration::from_secs(1);
 /// The interval between searches for an idle connection while a new connection waits for a slot.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -32,7 +32,7 @@ pub(crate) struct Connections {
 
 #[derive(Debug, Default)]
 struct Activity {
-    /// Since when the connection is idle; `None` while a request is handled.
+    /// When the connection became idle; `None` while a request is handled.
     idle_since: Mutex<Option<Instant>>,
     must_close: Notify,
 }
@@ -90,7 +90,7 @@ impl Connections {
 }
 
 impl Connection {
-    /// Waits for the next request; `None` if the connection has to close instead.
+    /// Waits for the next request. Returns `None` if the connection is evicted first.
     pub(crate) async fn next_request<T>(&self, request: impl Future<Output = T>) -> Option<T> {
         *lock(&self.activity.idle_since) = Some(Instant::now());
         let received = tokio::select! {

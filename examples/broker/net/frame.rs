@@ -4,7 +4,7 @@ use bytes::{Bytes, BytesMut};
 use std::io;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-/// The largest request that is accepted. A client's batches together are a few megabytes at most.
+/// The maximum request size. The batches of one `Produce` request are a few megabytes at most.
 pub(crate) const MAX_REQUEST: usize = 32 << 20;
 
 /// The initial buffer size for a frame, enough for a batch of the Java producer's default size. The
@@ -19,7 +19,8 @@ pub(crate) struct Incoming {
 }
 
 impl Incoming {
-    /// Waits for a frame to begin; `None` when the peer has closed between two frames.
+    /// Reads the length prefix of the next frame. Returns `None` if the peer has closed the
+    /// connection between frames.
     pub(crate) async fn begin(
         stream: &mut (impl AsyncRead + Unpin),
         max: usize,
@@ -65,7 +66,7 @@ fn invalid_length(claimed: i32, max: usize) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("received {reason}"))
 }
 
-/// Reads one frame; `None` when the peer has closed between two frames.
+/// Reads one frame. Returns `None` if the peer has closed the connection between frames.
 pub(crate) async fn read(
     stream: &mut (impl AsyncRead + Unpin),
     max: usize,

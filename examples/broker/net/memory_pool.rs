@@ -1,8 +1,9 @@
 //! Memory for requests and responses in flight, which is reserved before it is used.
 //!
-//! A connection whose reservation does not fit waits. The pool is then under pressure, and
-//! connections that hold a reservation but make no progress are closed. The newest waiter is served
-//! first, so that a client does not queue behind many clients that never read their responses.
+//! A connection waits if the pool has too little free memory for its reservation. The pool is then
+//! under pressure, and connections that hold a reservation but make no progress are closed. The
+//! newest waiter is served first, so that a client does not queue behind many clients that never
+//! read their responses.
 
 use crate::memory::budget::{Allocation, Budget};
 use crate::sync::lock;
@@ -33,7 +34,7 @@ struct Queue {
     last_shortage: Option<Instant>,
 }
 
-/// Bytes of a pool, which are free again when this is dropped.
+/// Reserved bytes of a pool, which are released on drop.
 #[derive(Debug)]
 pub(crate) struct Reservation {
     pool: Arc<MemoryPool>,

@@ -36,7 +36,7 @@ const MAX_WRITE: usize = 256 << 10;
 /// How often a stalled transfer is checked.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// A reservation that takes the whole pool of queries, and so acts as a lock.
+/// The size of a reservation that takes the whole `queries` pool, and so acts as a lock.
 pub(crate) const QUERY_PERMIT: usize = 1 << 20;
 
 static REFUSED: RateLimitedWarning = RateLimitedWarning::new();
@@ -46,13 +46,13 @@ static REFUSED: RateLimitedWarning = RateLimitedWarning::new();
 pub(crate) struct Network {
     max_request: usize,
     requests: Arc<MemoryPool>,
-    /// Requests that are being handled, or wait for records.
+    /// The working memory of requests that are being handled or wait for records.
     pub(crate) work: Arc<MemoryPool>,
     pub(crate) responses: Arc<MemoryPool>,
-    /// A permit for each request that decompresses.
+    /// One permit for each request that may decompress concurrently.
     pub(crate) decoders: Semaphore,
-    /// Has room for one [`QUERY_PERMIT`], which is held while building a response whose size grows
-    /// with the state of the broker.
+    /// Has capacity for one [`QUERY_PERMIT`], which is held while building a response whose size
+    /// grows with the state of the broker.
     pub(crate) queries: Arc<MemoryPool>,
 }
 
@@ -145,7 +145,8 @@ impl Transfer {
     }
 }
 
-/// A frame to send, in pieces: records are shared with the logs that they are read from.
+/// A frame to send, as a sequence of buffers, so that records are shared with their logs and not
+/// copied.
 #[derive(Debug, Default)]
 pub(crate) struct Frame {
     /// Invariant: no piece is empty.

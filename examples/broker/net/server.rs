@@ -1,4 +1,4 @@
-//! Accepting connections, and serving each one's requests in order.
+//! Accepting connections, and serving the requests of each connection in order.
 
 use super::connections::{Connection, Connections};
 use super::memory_pool::Reservation;
@@ -26,13 +26,13 @@ static REFUSED: RateLimitedWarning = RateLimitedWarning::new();
 pub(crate) struct Peer {
     /// The local address of the connection, at which the client is known to reach the broker.
     pub(crate) local_address: SocketAddr,
-    /// The client's own address.
+    /// The client's address.
     pub(crate) from: SocketAddr,
-    /// The program that connected, from its `ApiVersions` request.
+    /// The counters for the client software name and version in the `ApiVersions` request.
     pub(crate) client: Arc<Client>,
     /// The memory for the response to the current request.
     pub(crate) response: Option<Reservation>,
-    /// The working memory of the current request, and the size of its part that is not for records.
+    /// The working memory of the current request, and how many of its bytes are not for records.
     pub(crate) work: Option<(Reservation, usize)>,
 }
 
@@ -105,7 +105,8 @@ impl<H: Handler> Server<H> {
         }
     }
 
-    /// Serves one connection until the peer leaves or sends a request that has no valid response.
+    /// Serves one connection until the peer disconnects or sends a request that has no valid
+    /// response.
     async fn serve(&self, connection: &Connection, mut stream: TcpStream) -> io::Result<()> {
         stream.set_nodelay(true)?;
         let mut peer = Peer {
@@ -127,7 +128,7 @@ impl<H: Handler> Server<H> {
                 Preamble::read(&request).is_ok_and(|it| it.api_key == ApiKey::Produce as i16);
             let reply = tokio::select! {
                 biased;
-                // Boxed, so that an idle connection is small.
+                // Boxed, so that the future of an idle connection is small.
                 reply = Box::pin(self.handler.handle(&mut peer, request, received)) => reply,
                 // Dropping the request's future aborts a waiting fetch.
                 () = disconnected(&stream), if !is_produce => return Ok(()),

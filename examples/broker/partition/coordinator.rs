@@ -14,9 +14,9 @@ use kafka_coordination::producer::{BatchHeader, RecordBatch, encode_records};
 use std::io::{self, Read};
 use std::sync::MutexGuard;
 
-/// How many bytes a load reads while the log is locked.
+/// The maximum number of bytes that loading reads each time it locks the log.
 const LOAD_BYTES: usize = 1 << 20;
-/// A coordinator's log counts as full when it has no room for its largest batch plus this many
+/// A coordinator's log counts as full when it has no capacity for its largest batch plus this many
 /// bytes.
 const HEADROOM: usize = 16 << 10;
 
@@ -24,8 +24,8 @@ static STAYS_FULL: RateLimitedWarning = RateLimitedWarning::new();
 
 impl Partition {
     /// Polls a coordinator's shard, and appends its writes with this priority. Polls again while
-    /// those appends advance the high watermark, so the writes of a sole replica complete within
-    /// the call.
+    /// those appends advance the high watermark, so with a single replica the writes complete
+    /// within the call.
     pub(crate) fn poll<T>(
         &self,
         priority: Priority,
@@ -44,8 +44,8 @@ impl Partition {
         }
     }
 
-    /// Locks the log. A full log of an internal topic is compacted first, for a write of this
-    /// priority.
+    /// Locks the log. If it is a full log of an internal topic, first tries to free space by
+    /// compaction. `write` is the priority of the write that needs the space.
     pub(super) fn log_with_room(&self, write: Option<Priority>) -> MutexGuard<'_, Log> {
         let log = self.log();
         if !is_internal(&self.topic) || log.has_capacity(HEADROOM) {
@@ -63,14 +63,14 @@ impl Partition {
         self.changed.notified().await;
     }
 
-    /// Passes all batches to `each`, up to the log end offset. It blocks, and locks the log only
-    /// between batches. An error names the segment.
+    /// Passes each batch to `each`, up to the log end offset. Blocks the thread. The log is not
+    /// locked while `each` runs. An error message includes the segment.
     pub(crate) fn load(
         &self,
         mut each: impl FnMut(&RecordBatch<'_>, Decompress<'_>) -> Result<(), LogError>,
     ) -> io::Result<()> {
-        // Kafka compresses these batches if `offsets.topic.compression.codec` is set. Loading has
-        // no limit.
+        // Kafka compresses these batches if `offsets.topic.compression.codec` is set. The
+        // decompressed size is not limited when loading.
         let mut decompress = |codec, bytes: &[u8]| {
             let mut records = Vec::new();
             compression::decompress(bytes, codec, usize::MAX).read_to_end(&mut records).ok()?;
@@ -117,7 +117,8 @@ impl Replicas {
     pub(crate) fn reclaim(&self, write: Option<Priority>) {
         for partition in self.internal_partitions() {
             block_if_large(usize::MAX, || {
-                // A write also waits for a scheduled compaction, which may make room.
+                // The write also waits for a scheduled compaction in progress, which may free
+                // space.
                 let _compacting = lock(&partition.compacting);
                 let is_worth_it = partition.synced_log().is_worth_reclaiming(write);
                 if is_worth_it && let Err(error) = log::reclaim(&partition.log, self.timestamp()) {

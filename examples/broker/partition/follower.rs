@@ -7,7 +7,8 @@ use kafka_coordination::broker::{FetchedRecords, FollowerUpdate, ReplicaFetch};
 use tracing::error;
 
 impl Partition {
-    /// Handles this partition of a fetch response: appends its batches, or truncates the log.
+    /// Handles this partition's data in a fetch response: appends its batches, or truncates the
+    /// log.
     pub(crate) fn handle_fetched(&self, fetch: &ReplicaFetch, records: &FetchedRecords<'_>) {
         let mut log = self.log_with_room(Some(Priority::Normal));
         let update =
@@ -32,7 +33,8 @@ impl Partition {
         }
     }
 
-    /// Deletes the records that the leader has deleted, and those over `retention.bytes`.
+    /// Deletes the records below the leader's log start offset, and the records that exceed
+    /// `retention.bytes`.
     fn follow_log_start(&self, log: &mut Log) {
         if log.has_records_below_start() {
             let start = log.state.start_offset();
@@ -41,7 +43,7 @@ impl Partition {
             if log.start_by_size().is_none_or(|by_size| by_size < start) {
                 let _ = log.store_start(start);
             }
-            // The next retention check deletes the files that are left.
+            // After an error, the next retention check deletes the remaining files.
             let _ = log.delete_below_start(self.replicas.timestamp());
         }
         self.enforce_retention_bytes(log);

@@ -1,13 +1,14 @@
-//! This broker's replicas. A [`Partition`] is the handle of one replica. It has the replica's log
-//! behind a lock, and refers to the shared [`Replicas`], which track leaders and high watermarks.
+//! This broker's replicas. A [`Partition`] is the handle of one replica. It holds the replica's log
+//! in a mutex, and refers to the shared [`Replicas`], which track leaders and high watermarks.
 //!
 //! Locks are taken in this order: a coordinator's shard, a log, the replicas, the fetch sessions.
 //! Only the lock of a log is held during I/O.
 //!
-//! | file | has |
+//! | file | contains |
 //! | --- | --- |
 //! | `mod.rs` | the leader's appends, which complete at the high watermark, and reads |
 //! | [`coordinator`] | a coordinator's access to its partition |
+//! | [`follower`] | a follower's appends and truncations |
 //! | [`retention`] | moving the log start offset, and compaction |
 //! | [`replicas`] | the crate's `Replication`, its effects and its deadlines |
 
@@ -52,7 +53,7 @@ pub(crate) struct Partition {
     changed: Notify,
 }
 
-/// A batch that is in the leader's log.
+/// The result of an append to the leader's log.
 #[derive(Debug)]
 pub(crate) struct Written {
     pub(crate) appended: Appended,
@@ -73,7 +74,7 @@ impl Partition {
         lock(&self.log)
     }
 
-    /// Applies the partition's first registration.
+    /// Applies the first `PartitionRegistration` that the metadata has for this replica.
     pub(crate) fn open(self: &Arc<Self>, change: ReplicaChange) {
         self.replicas.register(self);
         let mut log = self.log();
@@ -84,7 +85,7 @@ impl Partition {
         }
     }
 
-    /// Applies a later registration, which may change the leader or the ISR.
+    /// Applies a later `PartitionRegistration`, which may change the leader or the ISR.
     pub(crate) fn update(&self, change: ReplicaChange) {
         let mut log = self.log();
         if let Err(error) = self.replicas.update(|it, now| it.update(change, &mut log.state, now)) {
@@ -114,7 +115,7 @@ impl Partition {
         flushed
     }
 
-    /// Calls `act` with the log's current state. `act` must not append.
+    /// Calls `call` with the log's current state. `call` must not append.
     pub(crate) fn with_log<T>(&self, act: impl FnOnce(&mut PartitionLog) -> T) -> T {
         let mut log = self.log();
         self.replicas.sync(self.id, &mut log.state);

@@ -1,4 +1,5 @@
-//! The crate's [`Replication`], behind one lock, with the execution of its effects.
+//! The crate's [`Replication`] in one mutex, and the execution of its effects: the responses,
+//! requests and change notifications that it emits.
 
 use super::Partition;
 use crate::fetch::Sessions;
@@ -17,7 +18,7 @@ use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::timeout;
 
-/// What all replicas of the broker share. Kafka: `ReplicaManager`.
+/// The state that all replicas of the broker share. Kafka: `ReplicaManager`.
 #[derive(Debug)]
 pub(crate) struct Replicas {
     state: Mutex<State>,
@@ -35,9 +36,9 @@ struct State {
     last_request: RequestId,
     /// The requests that wait for replication.
     waiting: HashMap<RequestId, oneshot::Sender<Outcome>>,
-    /// The effects that need another broker or the controller.
+    /// The queued requests to other brokers and to the controller.
     requests: VecDeque<ReplicationEffect>,
-    /// The partitions of the coordinators.
+    /// This broker's replicas of the internal topics.
     internal: HashMap<TopicIdPartition, Weak<Partition>>,
     /// The deadline for which the timer is armed.
     armed: Option<Monotonic>,
@@ -46,7 +47,7 @@ struct State {
 /// The result of a delayed request: its error code, and for `DeleteRecords` the low watermark.
 type Outcome = (ErrorCode, i64);
 
-/// The replication of a write, which may be complete already.
+/// A handle to wait until an append or a `DeleteRecords` is replicated. It may be complete already.
 #[derive(Debug)]
 #[must_use = "the write is not committed before this completes"]
 pub(crate) struct Commit(Option<oneshot::Receiver<Outcome>>);
@@ -134,7 +135,7 @@ impl Replicas {
     }
 
     /// Reports a coordinator's appends, and brings its log up to date. Returns whether the caller
-    /// must poll the coordinator again; its task is not woken for that.
+    /// must poll the coordinator again, since the coordinator's task is not woken.
     pub(super) fn sync(&self, id: TopicIdPartition, log: &mut PartitionLog) -> bool {
         self.call(Some(id), |state, now| state.replication.sync(log, now))
     }
@@ -173,7 +174,7 @@ impl Replicas {
     }
 
     /// Advances the leader's log start offset. The result completes when all replicas have advanced
-    /// theirs.
+    /// their log start offsets.
     pub(super) fn delete_records(
         &self,
         log: &mut PartitionLog,
@@ -201,7 +202,8 @@ impl Replicas {
         lock(&self.state).internal.values().filter_map(Weak::upgrade).collect()
     }
 
-    /// The next effect that needs another node. One task may wait at a time.
+    /// Waits for the next request to another broker or to the controller. Only one task may wait at
+    /// a time.
     pub(crate) async fn next_request(&self) -> ReplicationEffect {
         loop {
             if let Some(request) = lock(&self.state).requests.pop_front() {

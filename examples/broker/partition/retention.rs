@@ -7,7 +7,7 @@ use kafka_coordination::ErrorCode;
 use std::io;
 use std::sync::MutexGuard;
 
-/// In `DeleteRecords`, stands for the high watermark.
+/// The `DeleteRecords` offset that selects the high watermark.
 const HIGH_WATERMARK: i64 = -1;
 
 impl Partition {
@@ -27,7 +27,7 @@ impl Partition {
         }
         log.store_start(offset)?;
         let commit = self.replicas.delete_records(&mut log.state, offset, timeout_ms)?;
-        // The next retention check deletes the files that are left.
+        // After an error, the next retention check deletes the remaining files.
         let _ = log.delete_below_start(self.replicas.timestamp());
         Ok(commit)
     }
@@ -43,7 +43,7 @@ impl Partition {
     /// Enforces only the retention size, after an append.
     pub(super) fn enforce_retention_bytes(&self, log: &mut Log) {
         if let Some(start) = log.start_by_size() {
-            // The next retention check deletes the files that are left.
+            // After an error, the next retention check deletes the remaining files.
             let _ = self.advance_start(log, Some(start));
         }
     }

@@ -1,9 +1,10 @@
-// Prints what RE2J makes of regular expressions, for re2j.txt:
+// Prints RE2J's results for regular expressions, for re2j.txt:
 //
 //     java -cp re2j-1.8.jar Patterns.java [COUNT [SEED]] > re2j.txt
 //
-// The first line has the subjects, separated by spaces. Each further line has an expression behind
-// "invalid", or behind a 0 or 1 for each subject that it matches as a whole.
+// The first line has the input strings, separated by spaces. Each further line has a result and an
+// expression. The result is "invalid", or one digit for each input: 1 for a full match, otherwise
+// 0.
 
 import com.google.re2j.Pattern;
 import com.google.re2j.PatternSyntaxException;

@@ -1,4 +1,4 @@
-//! The character classes that RE2J has names for.
+//! The named character classes of RE2J.
 
 use regex_syntax::hir::{Class, ClassUnicode, ClassUnicodeRange, HirKind, Literal};
 

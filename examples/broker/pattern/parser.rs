@@ -1,6 +1,6 @@
 //! Parses the syntax of RE2J 1.8 (<https://github.com/google/re2/wiki/Syntax>).
 //!
-//! Only whole matches count, so captures and greediness are read and dropped. Each function
+//! Only full matches are needed, so captures and greediness are parsed and discarded. Each function
 //! returns `None` if the expression is invalid or exceeds a limit.
 
 use super::Alphabet;
@@ -10,7 +10,7 @@ use std::collections::HashSet;
 
 /// RE2J's limit on `{n,m}`.
 const MAX_REPEAT: u32 = 1_000;
-/// How deep groups may nest. The parser and the engine's compiler are recursive.
+/// The maximum nesting depth of groups. The parser and the engine's compiler are recursive.
 const MAX_DEPTH: usize = 100;
 /// The work limit for character classes, counted in ranges and case-folded characters.
 const MAX_WORK: usize = 2_000_000;
@@ -250,7 +250,7 @@ impl<'a> Parser<'a> {
         escaped.is_some_and(|it| it.starts_with(['d', 'D', 's', 'S', 'w', 'W', 'p', 'P']))
     }
 
-    /// `\d`, `\pL`, `\P{Greek}` and the like.
+    /// Parses a named class, such as `\d`, `\pL` or `\P{Greek}`.
     fn named_class(&mut self) -> Option<ClassUnicode> {
         self.eat("\\");
         let letter = self.next()?;
@@ -264,7 +264,7 @@ impl<'a> Parser<'a> {
         self.finish(unicode(name)?, is_negated != has_caret)
     }
 
-    /// A code point, plain or escaped.
+    /// Parses a code point, plain or escaped.
     fn character(&mut self) -> Option<u32> {
         if !self.eat("\\") {
             return self.next().map(u32::from);
@@ -296,7 +296,8 @@ impl<'a> Parser<'a> {
         u32::from_str_radix(digits, radix).ok().filter(|_| !digits.starts_with('+'))
     }
 
-    /// Applies the flag `i`, and then the negation.
+    /// Restricts a class to the alphabet, case-folds it if the flag `i` is set, and then negates it
+    /// if `is_negated`.
     fn finish(&mut self, mut class: ClassUnicode, is_negated: bool) -> Option<ClassUnicode> {
         self.spend(class.ranges().len())?;
         class.intersect(&self.alphabet);

@@ -39,8 +39,8 @@ impl PeerConnection {
         Self { client_id: client_id.to_owned(), session: None }
     }
 
-    /// Picks the latest of `versions` that the peer supports, and sends the request that `build`
-    /// returns for that version. Returns the response and the version.
+    /// Picks the highest version in `versions` that the peer supports, and sends the request that
+    /// `build` returns for that version. Returns the response and the version.
     pub(crate) async fn call<R: Request + Into<RequestKind>>(
         &mut self,
         to: (&str, u16),
@@ -56,7 +56,7 @@ impl PeerConnection {
         Ok((response, version))
     }
 
-    /// The latest of `versions` of a request that the peer supports.
+    /// The highest version in `versions` that the peer supports for the request `R`.
     pub(crate) async fn version<R: Request>(
         &mut self,
         to: (&str, u16),
@@ -69,8 +69,8 @@ impl PeerConnection {
         version
     }
 
-    /// Takes the session with this address, or opens one. The session is closed on drop unless it
-    /// is passed to `checkin`.
+    /// Takes the open session to this address, or opens a new session. The session is closed on
+    /// drop unless it is passed to `checkin`.
     pub(super) async fn checkout(
         &mut self,
         to: (&str, u16),

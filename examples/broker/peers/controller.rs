@@ -37,7 +37,7 @@ const RECONNECT_BACKOFF: Duration = Duration::from_millis(50);
 
 type Channel = sync::Mutex<PeerConnection>;
 
-/// What the broker has learnt of the quorum by fetching the metadata log.
+/// The state of the controller quorum, as known from fetching the metadata log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct QuorumState {
     /// The active controller.
@@ -57,7 +57,7 @@ pub(crate) struct Controller {
     versions: Mutex<Option<ControllerConnection>>,
     lifecycle: Channel,
     isr: Channel,
-    /// For producer ids and directory assignments.
+    /// The channel for `AllocateProducerIds` and `AssignReplicasToDirs`.
     allocation: Channel,
     admin: Channel,
 }
@@ -114,7 +114,7 @@ impl Controller {
         self.call(&self.isr, CALL_TIMEOUT, encode, check).await
     }
 
-    /// Returns the assignments that failed.
+    /// Sends `AssignReplicasToDirs`, and returns the assignments that failed.
     pub(crate) async fn assign_directories(
         &self,
         (id, epoch): (i32, i64),
@@ -176,7 +176,8 @@ impl Controller {
             let mut connection = channel.lock().await;
             loop {
                 let leader = self.leader_other_than(None).await;
-                // The quorum replaces a hung controller long before the request times out.
+                // The quorum elects a new leader long before a request to a hung controller times
+                // out.
                 let sent = tokio::select! {
                     sent = self.send(&mut connection, &leader, &encode) => sent,
                     _ = self.leader_other_than(Some(&leader)) => continue,

@@ -1,4 +1,4 @@
-//! What the broker sends to other nodes of its cluster.
+//! The broker's requests to other brokers and to the controllers.
 
 mod connection;
 mod controller;

@@ -1,5 +1,5 @@
-//! The requests of replication: a follower's `Fetch` and `ListOffsets` to its leaders, and a
-//! leader's `AlterPartition` to the controller. Kafka: `ReplicaFetcherManager`.
+//! Replication requests: a follower's `Fetch` and `ListOffsets` to its leaders, and a leader's
+//! `AlterPartition` to the controller. Kafka: `ReplicaFetcherManager`.
 //!
 //! Each leader gets two tasks, each with its own connection, so that a fetch that waits for records
 //! does not block `ListOffsets`. The crate decides which request to send when, and backs off after

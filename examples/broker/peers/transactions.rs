@@ -1,4 +1,4 @@
-//! The requests for transactions that this broker sends to other brokers: `WriteTxnMarkers` as a
+//! The transaction requests that this broker sends to other brokers: `WriteTxnMarkers` as a
 //! coordinator, and `AddPartitionsToTxn` as the leader of a partition.
 //!
 //! As in Kafka, each API has one connection to each broker, with one request in flight. The next

@@ -59,8 +59,9 @@ pub(in crate::api) fn legacy(
     AlterConfigsResponse::default().with_responses(responses)
 }
 
-/// The response to a request that sets a broker config to an invalid value. A broker in a cluster
-/// rejects the whole request, since the controller would store the value.
+/// Returns an error response if the request sets a broker config to an invalid value. A broker in a
+/// cluster rejects the whole request instead of forwarding it, since the controller would store the
+/// value.
 pub(in crate::api) fn reject_invalid(request: RequestKind) -> Option<ResponseKind> {
     let check = |kind: i8, name: &str, value: Option<&str>| {
         let value = value.filter(|_| kind == BROKER)?;

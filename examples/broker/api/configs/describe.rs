@@ -130,7 +130,7 @@ fn resource_configs(
     definitions.iter().map(config).collect()
 }
 
-/// The configs of the broker that are the defaults of its topics and groups.
+/// Describes the broker configs that supply the defaults of topic and group configs.
 fn broker_configs(
     defaults: &Defaults,
     is_member: bool,
@@ -145,7 +145,8 @@ fn broker_configs(
     DEFINITIONS.iter().chain(group::DEFINITIONS).filter_map(config).collect()
 }
 
-/// Describes a dynamic broker config. As in Kafka, a config of unknown type is sensitive.
+/// Describes a dynamic broker config. As in Kafka, a config of unknown type counts as sensitive, so
+/// its value is omitted.
 fn dynamic(
     key: &str,
     value: &str,

@@ -121,7 +121,7 @@ fn altered_group_configs(
     validated.map(|()| overrides).map_err(|reason| ApiError::of(ErrorCode::InvalidConfig, &reason))
 }
 
-/// Makes the changes, without validating the values.
+/// Returns the overrides with the changes applied, without validating the values.
 fn changed(
     local: &LocalController,
     definitions: &'static [Definition],

@@ -29,7 +29,7 @@ use tracing::info;
 const NODE_ID: i32 = 1;
 const REPLICAS: &[i32] = &[NODE_ID];
 const LISTENER: &str = "PLAINTEXT";
-/// The features that clients look for, with their levels.
+/// The finalized features that clients check, with their levels.
 const FEATURES: &[(&str, i16)] =
     &[("group.version", 1), ("streams.version", 1), ("transaction.version", 2)];
 
@@ -72,7 +72,7 @@ impl LocalController {
         default_partitions: i32,
     ) -> io::Result<Self> {
         let mut state = State::default();
-        // Port 0 stands for the address of each client's connection.
+        // Port 0 is a placeholder. Responses replace it with an address that the client can reach.
         let listeners = [EndpointEntry { name: LISTENER.into(), ..EndpointEntry::default() }];
         let end_points = (&listeners).into();
         let node = RegisterBrokerRecord { broker_id: NODE_ID, end_points, ..Default::default() };
@@ -99,7 +99,7 @@ impl LocalController {
         Ok(local)
     }
 
-    /// The topics as they are now.
+    /// The current snapshot of the topics.
     pub(crate) fn topics(&self) -> Arc<Topics> {
         self.publisher.cache.topics()
     }
@@ -204,7 +204,7 @@ impl LocalController {
         Ok(topic)
     }
 
-    /// Raises the partition epochs of a topic, as a change of its ISRs would.
+    /// Bumps the partition epochs of a topic, as an ISR change would.
     #[cfg(test)]
     pub(crate) fn touch_topic(&self, topic_id: TopicId) -> Result<(), ErrorCode> {
         use kafka_coordination::metadata::record::PartitionChangeRecord;

@@ -7,8 +7,8 @@ use kafka_coordination::{ErrorCode, TopicId, TopicName};
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 
-/// Stands for the broker's default. It is accepted in every version, since kafkajs sends it in
-/// version 3.
+/// The partition count that selects the broker's default. It is accepted in every version, since
+/// kafkajs sends it in version 3.
 pub(crate) const DEFAULT: i32 = -1;
 
 /// Creates a topic. Returns its id, its partition count and its configs.
@@ -97,8 +97,8 @@ fn partitions(local: &LocalController, requested: &CreatableTopic) -> Result<i32
     }
 }
 
-/// Validates a manual replica assignment, and returns its partition count. It must place partitions
-/// 0, 1, … on this broker.
+/// Validates a manual replica assignment, and returns its partition count. The assignment must
+/// place partitions 0, 1, … on this broker.
 fn assigned(requested: &CreatableTopic) -> Result<i32, ApiError> {
     let reject = |code, message| Err(ApiError::new(code, message));
     if requested.replication_factor != -1 {
