@@ -190,7 +190,7 @@ pub(crate) struct ClusterArgs {
 
 impl Args {
     /// Whether the broker joins a cluster instead of running as a single node.
-    pub(crate) const fn is_member(&self) -> bool {
+    pub(crate) const fn is_clustered(&self) -> bool {
         !self.cluster.controllers.is_empty()
     }
 
@@ -202,16 +202,16 @@ impl Args {
     /// Overrides each option for which the equivalent `--config` is set.
     pub(crate) fn with_configs(mut self) -> Self {
         let static_config = self.static_config();
-        static_config.set("auto.create.topics.enable", &mut self.auto_create);
+        static_config.read_into("auto.create.topics.enable", &mut self.auto_create);
         let rack = static_config.get("broker.rack").filter(|rack: &String| !rack.is_empty());
         self.cluster.rack = rack.or_else(|| self.cluster.rack.take());
-        static_config.set("group.consumer.heartbeat.interval.ms", &mut self.heartbeat_ms);
-        static_config.set("group.initial.rebalance.delay.ms", &mut self.rebalance_delay_ms);
-        static_config.set("log.cleaner.backoff.ms", &mut self.compaction_check_ms);
-        static_config.set("log.retention.check.interval.ms", &mut self.retention_check_ms);
-        static_config.set("max.connections", &mut self.connections);
-        static_config.set("max.incremental.fetch.session.cache.slots", &mut self.sessions);
-        static_config.set("num.partitions", &mut self.partitions);
+        static_config.read_into("group.consumer.heartbeat.interval.ms", &mut self.heartbeat_ms);
+        static_config.read_into("group.initial.rebalance.delay.ms", &mut self.rebalance_delay_ms);
+        static_config.read_into("log.cleaner.backoff.ms", &mut self.compaction_check_ms);
+        static_config.read_into("log.retention.check.interval.ms", &mut self.retention_check_ms);
+        static_config.read_into("max.connections", &mut self.connections);
+        static_config.read_into("max.incremental.fetch.session.cache.slots", &mut self.sessions);
+        static_config.read_into("num.partitions", &mut self.partitions);
         self
     }
 }
@@ -356,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn configs_override_options_and_those_without_effect_are_named() {
+    fn configs_override_options_and_ignored_configs_are_listed() {
         let line = "--partitions 2 --config num.partitions=3 --config num.partitions=4 \
                     --config auto.create.topics.enable=FALSE --config ssl.key.password=secret \
                     --config log.preallocate=true";
@@ -367,10 +367,10 @@ mod tests {
     }
 
     #[test]
-    fn a_member_needs_its_ids_and_a_directory() {
+    fn joining_a_cluster_requires_cluster_id_broker_id_and_data_dir() {
         let member = "--controllers a:1,b:2 --cluster-id c --id 7 --data-dir d";
         let args = parse(&format!("{member} --listener internal")).unwrap();
-        assert!(args.is_member() && !Args::default().is_member());
+        assert!(args.is_clustered() && !Args::default().is_clustered());
         assert_eq!((args.cluster.controllers.len(), &*args.cluster.listener), (2, "INTERNAL"));
         for (line, named) in [
             (member.replace(" --data-dir d", ""), "--data-dir"),

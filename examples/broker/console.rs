@@ -67,10 +67,10 @@ impl Write for &Stream {
 
 /// Installs the `tracing` subscriber. It logs the events that `RUST_LOG` selects, or by default
 /// those at `info` level and above (`debug` with `is_verbose`).
-pub(crate) fn init_logging(is_verbose: bool, is_member: bool) {
+pub(crate) fn init_logging(is_verbose: bool, is_clustered: bool) {
     let mut default =
         Targets::new().with_default(if is_verbose { Level::DEBUG } else { Level::INFO });
-    if !is_verbose && !is_member {
+    if !is_verbose && !is_clustered {
         // A single node leads every partition, so a line per partition would only be noise.
         default = default.with_target("kafka_coordination::partition", Level::WARN);
     }

@@ -13,7 +13,7 @@
 //! - producers and replication: `api/produce.rs`, `partition/mod.rs`, and `metadata/publisher.rs`
 //!   for changes of the metadata;
 //! - broker registration and heartbeats in a Kafka cluster: `metadata/member.rs`;
-//! - groups and transactions: `api/coordinators.rs`, and `coordinator/host.rs` for the lifecycle of
+//! - groups and transactions: `api/coordinators.rs`, and `coordinator/runtime.rs` for the lifecycle of
 //!   a coordinator.
 //!
 //! | folder | contains |
@@ -99,7 +99,7 @@ async fn run(args: Args) -> Result<ExitCode, Box<dyn Error + Send + Sync>> {
         let has_passed = self_test::run().await?;
         return Ok(if has_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE });
     }
-    console::init_logging(args.verbose, args.is_member());
+    console::init_logging(args.verbose, args.is_clustered());
     for name in args.static_config().ignored() {
         warn!("--config {name} is ignored: it has no effect on this broker");
     }
@@ -107,7 +107,7 @@ async fn run(args: Args) -> Result<ExitCode, Box<dyn Error + Send + Sync>> {
         return Err(format!("--data-dir {} is not a directory", path.display()).into());
     }
     if let Some(path) = &args.data_dir {
-        storage::check_mode(path, args.is_member())
+        storage::check_mode(path, args.is_clustered())
             .map_err(|error| format!("--data-dir {error}"))?;
     }
     let broker = Arc::new(Broker::new(args).map_err(|error| format!("cannot start: {error}"))?);
@@ -142,10 +142,10 @@ async fn run(args: Args) -> Result<ExitCode, Box<dyn Error + Send + Sync>> {
         let _the_server_never_ends = ready.send(());
     };
     if let MetadataSource::Quorum(quorum) = &broker.source {
-        join(&broker, quorum, address, &mut signals, serve).await?;
+        run_in_cluster(&broker, quorum, address, &mut signals, serve).await?;
     } else {
         serve();
-        report(&broker, &mut signals).await;
+        print_stats_until_shutdown(&broker, &mut signals).await;
     }
     // Scripts read the final counters. On a terminal they are printed only with `--stats` or
     // `--stats-json`.
@@ -166,7 +166,7 @@ async fn bind(option: &str, address: &str) -> Result<TcpListener, String> {
 
 /// Runs the broker in a cluster. The first signal starts a controlled shutdown. A second signal
 /// stops the broker without waiting for the controlled shutdown to complete.
-async fn join(
+async fn run_in_cluster(
     broker: &Broker,
     quorum: &Quorum,
     address: SocketAddr,
@@ -188,7 +188,7 @@ async fn join(
     loop {
         tokio::select! {
             ended = &mut member => return Ok(ended?),
-            () = report(broker, signals) => stop.send_modify(|stop| {
+            () = print_stats_until_shutdown(broker, signals) => stop.send_modify(|stop| {
                 *stop = if *stop == Stop::No { Stop::Controlled } else { Stop::Now };
             }),
         }
@@ -234,7 +234,7 @@ fn log_start(broker: &Broker) {
 
 /// Prints the counters for `--stats`, `--stats-json` and SIGUSR1, until the process gets SIGINT or
 /// SIGTERM.
-async fn report(broker: &Broker, signals: &mut Signals) {
+async fn print_stats_until_shutdown(broker: &Broker, signals: &mut Signals) {
     let mut second = interval(Duration::from_secs(1));
     second.set_missed_tick_behavior(MissedTickBehavior::Skip);
     loop {

@@ -35,7 +35,7 @@ impl ProducerIds {
                 id
             }
             (true, Some(journal)) => {
-                report(&mut ids, journal.allocate_producer_ids(), now);
+                report_allocation(&mut ids, journal.allocate_producer_ids(), now);
                 id.or_else(|_| ids.take(now))
             }
         }
@@ -48,17 +48,17 @@ impl ProducerIds {
         let _no_block_yet = self.next();
         loop {
             self.is_needed.notified().await;
-            self.allocated(controller.allocate_producer_ids(sender).await.ok());
+            self.handle_allocation_response(controller.allocate_producer_ids(sender).await.ok());
         }
     }
 
     /// Handles the controller's response.
-    pub(crate) fn allocated(&self, block: Option<ProducerIdBlock>) {
-        report(&mut lock(&self.ids), block, self.clock.monotonic());
+    pub(crate) fn handle_allocation_response(&self, block: Option<ProducerIdBlock>) {
+        report_allocation(&mut lock(&self.ids), block, self.clock.monotonic());
     }
 }
 
-fn report(ids: &mut producer::ProducerIds, block: Option<ProducerIdBlock>, now: Monotonic) {
+fn report_allocation(ids: &mut producer::ProducerIds, block: Option<ProducerIdBlock>, now: Monotonic) {
     match block {
         Some(block) => ids.granted(block, now),
         None => ids.refused(now),

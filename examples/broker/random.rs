@@ -27,7 +27,7 @@ impl HostRandom {
     }
 
     /// 128 random bits.
-    pub(crate) fn bits(&mut self) -> u128 {
+    pub(crate) fn next_u128(&mut self) -> u128 {
         u128::from(self.next_u64()) << 64 | u128::from(self.next_u64())
     }
 }

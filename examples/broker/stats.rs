@@ -70,7 +70,7 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    pub(crate) fn called(&self, api_key: i16, version: i16) {
+    pub(crate) fn record_api_call(&self, api_key: i16, version: i16) {
         lock(&self.apis).entry(api_key).or_default().insert(version);
     }
 

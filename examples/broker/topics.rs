@@ -237,7 +237,7 @@ impl Topics {
 }
 
 /// The error code for describing a topic or a partition that does not exist.
-pub(crate) fn missing(name: &str) -> ErrorCode {
+pub(crate) fn unknown_topic_error(name: &str) -> ErrorCode {
     match TopicName::validate(name) {
         Ok(()) => ErrorCode::UnknownTopicOrPartition,
         Err(error) => error.code(),

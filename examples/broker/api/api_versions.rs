@@ -30,22 +30,22 @@ pub(super) fn handle(
     request: &ApiVersionsRequest,
 ) -> ApiVersionsResponse {
     let cache = handler.source.cache();
-    let refused = |error: ErrorCode| ApiVersionsResponse::default().with_error_code(error.code());
+    let reject = |error: ErrorCode| ApiVersionsResponse::default().with_error_code(error.code());
     if version >= FIRST_WITH_SOFTWARE {
         let (name, software_version) =
             (&request.client_software_name, &request.client_software_version);
         if !is_valid_software_name(name) || !is_valid_software_name(software_version) {
-            return refused(ErrorCode::InvalidRequest);
+            return reject(ErrorCode::InvalidRequest);
         }
         if version >= FIRST_WITH_INTENDED_NODE {
             match (request.cluster_id().as_deref(), request.node_id()) {
                 (None, -1) => {}
-                (None, _) | (Some(_), -1) => return refused(ErrorCode::InvalidRequest),
+                (None, _) | (Some(_), -1) => return reject(ErrorCode::InvalidRequest),
                 (Some(cluster), id) if cluster == cache.node.cluster_id && id == cache.node.id => {}
-                _ => return refused(ErrorCode::RebootstrapRequired),
+                _ => return reject(ErrorCode::RebootstrapRequired),
             }
         }
-        peer.client = stats.client(shortened(name), shortened(software_version));
+        peer.client = stats.client(truncate_name(name), truncate_name(software_version));
         peer.client.connections.add(1);
     }
     let mut response = api_versions_response(version, served_apis(), &[]);
@@ -77,7 +77,7 @@ pub(super) fn unsupported() -> ResponseKind {
     api_versions_response(0, own, &[]).with_error_code(ErrorCode::UnsupportedVersion.code()).into()
 }
 
-fn shortened(name: &str) -> &str {
+fn truncate_name(name: &str) -> &str {
     name.get(..MAX_NAME).unwrap_or(name)
 }
 

@@ -1,6 +1,6 @@
 //! Encoding responses into frames.
 
-use crate::fetch::Fetched;
+use crate::fetch::FetchResponseParts;
 use crate::net::Frame;
 use crate::net::server::RequestOutcome;
 use crate::records::varint::put_unsigned;
@@ -15,23 +15,23 @@ const FIRST_FLEXIBLE: i16 = 12;
 
 /// Encodes a response as a frame. `request` has the request's API key, version and correlation id.
 pub(super) fn encode(request: Preamble, response: &ResponseKind) -> RequestOutcome {
-    reply(message(request, response).map(|bytes| vec![bytes.freeze()]))
+    reply(encode_message(request, response).map(|bytes| vec![bytes.freeze()]))
 }
 
 /// Encodes a `Fetch` response. Its records are not copied: the frame shares their bytes with the
 /// logs.
-pub(super) fn encode_fetch(request: Preamble, fetched: Fetched) -> RequestOutcome {
+pub(super) fn encode_fetch(request: Preamble, fetched: FetchResponseParts) -> RequestOutcome {
     let response = ResponseKind::from(fetched.response);
-    let bytes = message(request, &response);
+    let bytes = encode_message(request, &response);
     let ResponseKind::Fetch(response) = response else { return RequestOutcome::Close };
     reply(
         bytes.and_then(|bytes| {
-            with_records(request.api_version, &response, &fetched.records, &bytes)
+            splice_records(request.api_version, &response, &fetched.records, &bytes)
         }),
     )
 }
 
-fn message(request: Preamble, response: &ResponseKind) -> Option<BytesMut> {
+fn encode_message(request: Preamble, response: &ResponseKind) -> Option<BytesMut> {
     let mut bytes = BytesMut::new();
     encode_response(request, response, &mut bytes).ok()?;
     Some(bytes)
@@ -46,7 +46,7 @@ fn reply(pieces: Option<Vec<Bytes>>) -> RequestOutcome {
 /// The records are the last field of a partition, the partitions are the last field of a topic, and
 /// the topics are the last field of the response. In flexible versions, each is followed by a
 /// tagged field count of 0.
-fn with_records(
+fn splice_records(
     version: i16,
     response: &FetchResponse,
     records: &[Vec<Bytes>],
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fetch_has_the_bytes_that_it_has_with_copied_records() {
+    fn zero_copy_fetch_encoding_equals_the_regular_encoding() {
         // Topic, partition, and the sizes of its record buffers. The totals need varints of one
         // byte and of several bytes.
         let partitions: [(&str, i32, &[usize]); 5] = [
@@ -127,7 +127,7 @@ mod tests {
                 with.push(id, name, partition.with_records(Some(pieces.concat().into())));
                 records.push(pieces);
             }
-            let fetched = Fetched { response: without.finish(), records };
+            let fetched = FetchResponseParts { response: without.finish(), records };
             let [high, low] = version.to_be_bytes();
             let request = Preamble::read(&[0, 1, high, low, 0, 0, 0, 5]).unwrap();
             let copied = encode(request, &with.finish().into());

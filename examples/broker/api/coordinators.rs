@@ -58,7 +58,7 @@ pub(super) fn context<'a>(
 ) -> Context<'a> {
     let groups = topics.coordinator_partition_count(CoordinatorType::Group);
     let transactions = topics.coordinator_partition_count(CoordinatorType::Transaction);
-    Context::new(header, peer.from.ip(), topics.image(), groups, transactions)
+    Context::new(header, peer.remote_address.ip(), topics.image(), groups, transactions)
         .with_topic_regexes(&is_valid_regex)
         .with_id_patterns(&compile_id_pattern)
 }
@@ -101,7 +101,7 @@ const fn needs_offsets_topic(request: &RequestKind) -> bool {
 /// The priority of a request's writes. Members can leave and transactions can end even when the
 /// broker's storage is full.
 fn priority(coordinators: &Coordinators, topics: &Topics, request: &RequestKind) -> Priority {
-    let releases = match request {
+    let is_cleanup = match request {
         // Deleting a streams group writes a barrier record for its topology description before the
         // tombstones.
         RequestKind::LeaveGroup(_) | RequestKind::EndTxn(_) | RequestKind::DeleteGroups(_) => true,
@@ -111,5 +111,5 @@ fn priority(coordinators: &Coordinators, topics: &Topics, request: &RequestKind)
             .is_some_and(|id| coordinators.has_open_transaction(topics, id)),
         _ => false,
     };
-    if releases { Priority::Cleanup } else { Priority::Normal }
+    if is_cleanup { Priority::Cleanup } else { Priority::Normal }
 }

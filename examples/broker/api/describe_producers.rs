@@ -1,7 +1,7 @@
 //! `DescribeProducers`: the producers of partitions, on a leader or a follower.
 
 use super::dedup::dedup_partitions;
-use crate::topics::{Topics, missing};
+use crate::topics::{Topics, unknown_topic_error};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::producer::ProducerEntry;
 use kafka_protocol::messages::describe_producers_response::{
@@ -31,7 +31,7 @@ pub(super) fn handle(
 
 fn describe(topics: &Topics, name: &str, partition: i32) -> Result<Vec<ProducerState>, ErrorCode> {
     let partition = topics.partition(name, partition).map_err(|error| match error {
-        ErrorCode::UnknownTopicOrPartition => missing(name),
+        ErrorCode::UnknownTopicOrPartition => unknown_topic_error(name),
         error => error,
     })?;
     let log = partition.log();

@@ -22,7 +22,7 @@ pub(super) async fn handle(
     {
         return codec::encode(preamble, &response);
     }
-    match controller.forward(request, peer.from.ip()).await {
+    match controller.forward(request, peer.remote_address.ip()).await {
         Ok(response) => Frame::of([response]).map_or(RequestOutcome::Close, RequestOutcome::Reply),
         // Clients retry after a lost connection, as they would after `REQUEST_TIMED_OUT`.
         Err(error) => close(peer, format_args!("API key {api_key} was not forwarded: {error}")),

@@ -63,7 +63,7 @@ impl Handler for Broker {
     async fn handle(&self, peer: &mut Peer, frame: Bytes, received: Reservation) -> RequestOutcome {
         let (network, key) = (&self.network, api_key(&frame));
         let decoded = request_elements(&frame).unwrap_or(0).saturating_mul(element_bytes(key));
-        if !fits(&self.limits, decoded) {
+        if !is_within_limit(&self.limits, decoded) {
             return RequestOutcome::Close;
         }
         // Produced records are copied once. The bytes of other requests may also be copied into a
@@ -84,11 +84,11 @@ impl Handler for Broker {
         } else {
             // `JoinGroup` and `SyncGroup` wait for the group's other members. They free their
             // buffers before that, so the reservation is released after the first poll.
-            let waits = matches!(key, Some(ApiKey::JoinGroup | ApiKey::SyncGroup));
+            let awaits_rebalance = matches!(key, Some(ApiKey::JoinGroup | ApiKey::SyncGroup));
             let mut outcome = pin!(super::route(self, peer, frame));
             poll_fn(|context| {
                 let polled = outcome.as_mut().poll(context);
-                work.take_if(|_| waits);
+                work.take_if(|_| awaits_rebalance);
                 polled
             })
             .await
@@ -150,7 +150,7 @@ fn try_reserve_response(
 }
 
 /// Whether `bytes` is within the memory limit for a decoded request. Warns if it is not.
-fn fits(limits: &Limits, bytes: usize) -> bool {
+fn is_within_limit(limits: &Limits, bytes: usize) -> bool {
     let max = limits.decoded;
     if bytes > max {
         TOO_LARGE.warn(format_args!(
@@ -163,7 +163,7 @@ fn fits(limits: &Limits, bytes: usize) -> bool {
 
 /// Whether the records of an offset commit are within the memory limit for a decoded request. Each
 /// record key repeats the group id.
-pub(super) fn offset_commit_fits(limits: &Limits, request: &RequestKind) -> bool {
+pub(super) fn is_offset_commit_within_limit(limits: &Limits, request: &RequestKind) -> bool {
     let (group_id, partitions): (_, usize) = match request {
         RequestKind::OffsetCommit(it) => {
             (&it.group_id, it.topics.iter().map(|topic| topic.partitions.len()).sum())
@@ -173,7 +173,7 @@ pub(super) fn offset_commit_fits(limits: &Limits, request: &RequestKind) -> bool
         }
         _ => return true,
     };
-    fits(limits, partitions.saturating_mul(3 * group_id.len()))
+    is_within_limit(limits, partitions.saturating_mul(3 * group_id.len()))
 }
 
 /// Whether a request may decompress or compress records.

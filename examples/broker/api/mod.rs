@@ -98,34 +98,34 @@ async fn route(broker: &Broker, peer: &mut Peer, frame: Bytes) -> RequestOutcome
         Err(error) => return close(peer, format_args!("invalid {key:?} request: {error}")),
     };
     // The header must not keep the frame alive after a waiting handler has dropped the request.
-    let header = detached(header);
-    if !memory::offset_commit_fits(&broker.limits, &request) {
+    let header = detach_header(header);
+    if !memory::is_offset_commit_within_limit(&broker.limits, &request) {
         return RequestOutcome::Close;
     }
     // A few compressed bytes can expand to any size, so `block_if_large` must treat such a request
     // as large.
-    let (decoder, bytes) = if memory::needs_codec(&broker.cache, &request) {
-        (broker.network.decoders.acquire().await.ok(), usize::MAX)
+    let (permit, bytes) = if memory::needs_codec(&broker.cache, &request) {
+        (broker.network.decompression_permits.acquire().await.ok(), usize::MAX)
     } else {
         (None, bytes)
     };
     if let RequestKind::Fetch(request) = request {
         let client_id = header.client_id.as_deref().unwrap_or_default();
         let fetched = fetch_handler(broker).handle(peer, client_id, version, request).await;
-        peer.client.called(api_key, version);
+        peer.client.record_api_call(api_key, version);
         return block_if_large(fetched.cost(), || codec::encode_fetch(preamble, fetched));
     }
     let is_acks_zero = matches!(&request, RequestKind::Produce(request) if request.acks == 0);
     let response = match request {
         RequestKind::Produce(request) => {
             let (handler, topics) = (produce_handler(broker), broker.topics());
-            let produced =
-                produce::append(handler, topics, peer, version, request, bytes, decoder).await;
-            if produced.has_to_wait() {
+            let delayed =
+                produce::append(handler, topics, peer, version, request, bytes, permit).await;
+            if delayed.awaits_replication() {
                 // Follower fetches must not wait for memory that this request no longer needs.
                 peer.release_records();
             }
-            Some(produced.into_response(&broker.cache, version).await.into())
+            Some(delayed.into_response(&broker.cache, version).await.into())
         }
         RequestKind::ListOffsets(request) => Some(
             block_if_large(bytes, || list_offsets::handle(&broker.topics(), version, request))
@@ -136,7 +136,7 @@ async fn route(broker: &Broker, peer: &mut Peer, frame: Bytes) -> RequestOutcome
     let Some(response) = response else {
         return RequestOutcome::Close;
     };
-    peer.client.called(api_key, version);
+    peer.client.record_api_call(api_key, version);
     match response {
         // Closing the connection is the only way to signal an error with `acks=0`.
         ResponseKind::Produce(response) if is_acks_zero && produce::has_error(&response) => {
@@ -153,7 +153,7 @@ async fn route(broker: &Broker, peer: &mut Peer, frame: Bytes) -> RequestOutcome
 }
 
 /// Copies the header, so that it no longer references the request's buffer.
-fn detached(mut header: RequestHeader) -> RequestHeader {
+fn detach_header(mut header: RequestHeader) -> RequestHeader {
     header.client_id = header.client_id.map(|id| StrBytes::from_string(id.to_string()));
     header.unknown_tagged_fields.clear();
     header
@@ -168,12 +168,12 @@ fn fetch_handler(broker: &Broker) -> FetchHandler<'_> {
 
 fn produce_handler(broker: &Broker) -> ProduceHandler<'_> {
     let Broker { args, limits, replicas, coordinators, network, stats, .. } = broker;
-    let (decoders, has_data_dir) = (&network.decoders, args.data_dir.is_some());
+    let (decompression_permits, has_data_dir) = (&network.decompression_permits, args.data_dir.is_some());
     ProduceHandler {
         replicas,
         coordinators,
         stats,
-        decoders,
+        decompression_permits,
         codec: Codec(limits.codec),
         has_data_dir,
     }
@@ -181,7 +181,7 @@ fn produce_handler(broker: &Broker) -> ProduceHandler<'_> {
 
 /// Logs the reason and closes the connection, for a request that cannot get a response.
 fn close(peer: &Peer, reason: impl Display) -> RequestOutcome {
-    warn!(client = %peer.from, "connection closed: {reason}");
+    warn!(client = %peer.remote_address, "connection closed: {reason}");
     RequestOutcome::Close
 }
 
@@ -220,7 +220,7 @@ async fn respond(
         }
         RequestKind::DescribeAcls(_) => acls::describe().into(),
         RequestKind::DescribeConfigs(request) => {
-            configs::describe::handle(cache, &publisher.defaults, args.is_member(), request).into()
+            configs::describe::handle(cache, &publisher.defaults, args.is_clustered(), request).into()
         }
         // Single node only: a broker in a cluster has already forwarded these requests to the
         // controller.

@@ -9,7 +9,7 @@ use crate::api_error::ApiError;
 use crate::coordinator::Coordinators;
 use crate::internal::is_internal;
 use crate::net::server::Peer;
-use crate::partition::{Commit, Partition, Replicas, Written};
+use crate::partition::{Commit, Partition, Replicas, AppendResult};
 use crate::records::Codec;
 use crate::stats::{Client, Stats};
 use crate::storage::Priority;
@@ -42,15 +42,14 @@ pub(super) struct ProduceHandler<'a> {
     pub(super) replicas: &'a Replicas,
     pub(super) coordinators: &'a Coordinators,
     pub(super) stats: &'a Stats,
-    pub(super) decoders: &'a Semaphore,
+    pub(super) decompression_permits: &'a Semaphore,
     pub(super) codec: Codec,
     pub(super) has_data_dir: bool,
 }
 
-/// The response to a request whose batches are appended, but may not be replicated yet. Kafka:
-/// `DelayedProduce`.
+/// The response to a request whose batches are appended, but may not be replicated yet.
 #[derive(Debug)]
-pub(super) struct Produced {
+pub(super) struct DelayedProduce {
     response: ProduceResponse,
     /// The writes that await replication, each with its position in the response.
     commits: Vec<(Position, Commit)>,
@@ -60,7 +59,7 @@ pub(super) struct Produced {
 type Position = (usize, usize);
 
 /// The records for one partition of a request.
-struct Entry<'a> {
+struct PartitionRecords<'a> {
     position: Position,
     topic: &'a Topic,
     index: i32,
@@ -68,8 +67,8 @@ struct Entry<'a> {
 }
 
 /// A batch that waits for the transaction coordinator to verify or add its partition (KIP-890).
-struct Unadmitted<'a> {
-    entry: &'a Entry<'a>,
+struct PendingVerification<'a> {
+    entry: &'a PartitionRecords<'a>,
     partition: &'a Partition,
     /// `None` if the batch was re-encoded. The re-encoded copy is not kept, since its memory is
     /// accounted for only while a decompression permit is held.
@@ -85,7 +84,7 @@ struct Appender<'a> {
     /// The request's `timeout_ms` with `acks=all`, otherwise `None`.
     timeout_ms: Option<i32>,
     record_errors_left: usize,
-    produced: Produced,
+    delayed: DelayedProduce,
 }
 
 /// Appends the batches of a request. `cost` estimates the work, in bytes. The decompression permit
@@ -97,18 +96,18 @@ pub(super) async fn append(
     version: i16,
     request: ProduceRequest,
     cost: usize,
-    decoder: Option<SemaphorePermit<'_>>,
-) -> Produced {
-    let checked = check(&request);
+    permit: Option<SemaphorePermit<'_>>,
+) -> DelayedProduce {
+    let checked = check_request(&request);
     let data = request.topic_data.into_iter().map(|it| ((it.name, it.topic_id), it.partition_data));
     let (mut response, mut entries) = (ProduceResponse::default(), Vec::new());
     for ((name, id), partitions) in dedup_partitions(data, |it| it.index) {
-        let topic = checked.clone().and_then(|()| find(&topics, version, &name, id.into()));
+        let topic = checked.clone().and_then(|()| find_topic(&topics, version, &name, id.into()));
         let partitions = partitions.enumerate().map(|(position, (data, _))| match &topic {
             Ok(topic) => {
                 let (position, records) = ((response.responses.len(), position), data.records);
                 let records = records.unwrap_or_default();
-                entries.push(Entry { position, topic, index: data.index, records });
+                entries.push(PartitionRecords { position, topic, index: data.index, records });
                 PartitionProduceResponse::default()
             }
             Err(error) => error_response(error.clone()).with_index(data.index),
@@ -124,28 +123,28 @@ pub(super) async fn append(
         version,
         timeout_ms: (request.acks == -1).then_some(request.timeout_ms),
         record_errors_left: MAX_RECORD_ERRORS,
-        produced: Produced { response, commits: Vec::new() },
+        delayed: DelayedProduce { response, commits: Vec::new() },
     };
     let transactional_id = request.transactional_id.as_ref().map_or("", |id| id.as_str());
-    let unadmitted: Vec<_> =
+    let unverified: Vec<_> =
         block_if_large(cost, || entries.iter().filter_map(|it| appender.begin(it)).collect());
-    drop(decoder);
-    if !unadmitted.is_empty() {
-        let admissions: Vec<_> = unadmitted.iter().map(|it| &it.admission).collect();
+    drop(permit);
+    if !unverified.is_empty() {
+        let admissions: Vec<_> = unverified.iter().map(|it| &it.admission).collect();
         let codes = handler.coordinators.admit(transactional_id, &admissions).await;
-        let has_reencoded = unadmitted.iter().any(|it| it.batch.is_none());
-        let _decoder = if has_reencoded { handler.decoders.acquire().await.ok() } else { None };
+        let has_reencoded = unverified.iter().any(|it| it.batch.is_none());
+        let _permit = if has_reencoded { handler.decompression_permits.acquire().await.ok() } else { None };
         block_if_large(cost, || {
-            unadmitted.into_iter().zip(codes).for_each(|it| appender.finish(it.0, it.1));
+            unverified.into_iter().zip(codes).for_each(|it| appender.finish(it.0, it.1));
         });
     }
-    appender.produced
+    appender.delayed
 }
 
 impl<'a> Appender<'a> {
     /// Appends or rejects a batch, depending on the error code from `AddPartitionsToTxn`.
-    fn finish(&mut self, unadmitted: Unadmitted<'a>, code: ErrorCode) {
-        let Unadmitted { entry, partition, batch, admission } = unadmitted;
+    fn finish(&mut self, unverified: PendingVerification<'a>, code: ErrorCode) {
+        let PendingVerification { entry, partition, batch, admission } = unverified;
         let admitted = match partition.with_log(|log| log.admit(admission, code)) {
             Ok(admitted) => admitted,
             Err(error) => return self.reject(entry, &error, -1),
@@ -160,7 +159,7 @@ impl<'a> Appender<'a> {
     /// Returns the batch as it will be stored, or sets the partition's error and returns `None`.
     fn validate(
         &mut self,
-        entry: &'a Entry<'a>,
+        entry: &'a PartitionRecords<'a>,
         partition: &Partition,
         now: Timestamp,
     ) -> Option<ValidBatch<'a>> {
@@ -170,7 +169,7 @@ impl<'a> Appender<'a> {
     }
 
     /// Appends or rejects a batch, or returns it if it needs an `AddPartitionsToTxn` call first.
-    fn begin(&mut self, entry: &'a Entry<'a>) -> Option<Unadmitted<'a>> {
+    fn begin(&mut self, entry: &'a PartitionRecords<'a>) -> Option<PendingVerification<'a>> {
         let partition = match entry.topic.partition(entry.index) {
             Err(code @ ErrorCode::UnknownTopicOrPartition) => Err(code.into()),
             _ if is_internal(&entry.topic.name) => {
@@ -187,7 +186,7 @@ impl<'a> Appender<'a> {
             let admission = admission.map_err(|error| self.reject(entry, &error, -1)).ok()?;
             if let Some(admission) = admission {
                 let batch = Some(batch).filter(|it| !it.is_reencoded());
-                return Some(Unadmitted { entry, partition, batch, admission });
+                return Some(PendingVerification { entry, partition, batch, admission });
             }
         }
         self.append(entry, partition, &batch, None);
@@ -196,12 +195,12 @@ impl<'a> Appender<'a> {
 
     fn append(
         &mut self,
-        entry: &Entry<'_>,
+        entry: &PartitionRecords<'_>,
         partition: &Partition,
         batch: &ValidBatch<'_>,
         admitted: Option<Admitted>,
     ) {
-        let Written { appended, log_start_offset, commit } =
+        let AppendResult { appended, log_start_offset, commit } =
             match partition.append(batch, admitted, self.timeout_ms) {
                 Ok(written) => written,
                 Err(error) => return self.reject_with_log_start(entry, partition, &error),
@@ -216,7 +215,7 @@ impl<'a> Appender<'a> {
             self.client.records_appended.add(count);
         }
         if commit.is_pending() {
-            self.produced.commits.push((entry.position, commit));
+            self.delayed.commits.push((entry.position, commit));
         }
         let has_append_time = header.timestamp_type == TimestampType::LogAppendTime;
         let append_time = if has_append_time { appended.max_timestamp.as_millis() } else { -1 };
@@ -231,7 +230,7 @@ impl<'a> Appender<'a> {
     /// producer uses that offset to distinguish lost records from deleted records.
     fn reject_with_log_start(
         &mut self,
-        entry: &Entry<'_>,
+        entry: &PartitionRecords<'_>,
         partition: &Partition,
         error: &LogError,
     ) {
@@ -248,7 +247,7 @@ impl<'a> Appender<'a> {
         );
     }
 
-    fn reject(&mut self, entry: &Entry<'_>, error: &LogError, log_start_offset: i64) {
+    fn reject(&mut self, entry: &PartitionRecords<'_>, error: &LogError, log_start_offset: i64) {
         let mut response = error_response(ApiError::of(error.code(), error));
         if let LogError::Records { errors, .. } = error {
             let errors = errors.iter().take(self.record_errors_left).map(|error| {
@@ -262,15 +261,15 @@ impl<'a> Appender<'a> {
         self.respond(entry, response.with_log_start_offset(log_start_offset));
     }
 
-    fn respond(&mut self, entry: &Entry<'_>, response: PartitionProduceResponse) {
-        if let Some(slot) = partition_at(&mut self.produced.response, entry.position) {
+    fn respond(&mut self, entry: &PartitionRecords<'_>, response: PartitionProduceResponse) {
+        if let Some(slot) = partition_at(&mut self.delayed.response, entry.position) {
             *slot = response.with_index(entry.index);
         }
     }
 }
 
-impl Produced {
-    pub(super) const fn has_to_wait(&self) -> bool {
+impl DelayedProduce {
+    pub(super) const fn awaits_replication(&self) -> bool {
         !self.commits.is_empty()
     }
 
@@ -344,7 +343,7 @@ pub(super) fn has_error(response: &ProduceResponse) -> bool {
 }
 
 /// Performs the checks that fail all partitions of a request.
-fn check(request: &ProduceRequest) -> Result<(), ApiError> {
+fn check_request(request: &ProduceRequest) -> Result<(), ApiError> {
     if !(-1..=1).contains(&request.acks) {
         return Err(ApiError::new(ErrorCode::InvalidRequiredAcks, "acks must be 0, 1 or -1"));
     }

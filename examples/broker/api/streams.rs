@@ -1,7 +1,7 @@
 //! The APIs of streams groups.
 
 use super::coordinators::{context, ensure_offsets_topic};
-use super::{InternalTopicCreator, close, detached};
+use super::{InternalTopicCreator, close, detach_header};
 use crate::coordinator::Coordinators;
 use crate::metadata::MetadataSource;
 use crate::net::Frame;
@@ -31,11 +31,11 @@ pub(super) async fn handle(
         Ok(decoded) => decoded,
         Err(error) => return close(peer, format_args!("invalid {} request: {error}", api.name())),
     };
-    let mut response = respond(source, coordinators, peer, &detached(header), request).await;
+    let mut response = respond(source, coordinators, peer, &detach_header(header), request).await;
     if let Some(heartbeat) = response.heartbeat_mut() {
         internal_topics.request(heartbeat);
     }
-    peer.client.called(preamble.api_key, preamble.api_version);
+    peer.client.record_api_call(preamble.api_key, preamble.api_version);
     let mut bytes = BytesMut::new();
     let encoded = encode_response(preamble, &response, &mut bytes).ok();
     encoded

@@ -33,18 +33,18 @@ impl Change {
                 overrides.remove(name);
                 return Ok(());
             }
-            Self::Append(more) => {
+            Self::Append(added) => {
                 let mut list = list(definitions, defaults, overrides, name, "APPEND")?;
-                for part in list_items(&more).map(str::to_owned) {
+                for part in list_items(&added).map(str::to_owned) {
                     if !list.contains(&part) {
                         list.push(part);
                     }
                 }
                 list.join(",")
             }
-            Self::Subtract(less) => {
+            Self::Subtract(removed) => {
                 let mut list = list(definitions, defaults, overrides, name, "SUBTRACT")?;
-                list.retain(|part| !list_items(&less).any(|gone| gone == part));
+                list.retain(|part| !list_items(&removed).any(|item| item == part));
                 list.join(",")
             }
         };

@@ -12,7 +12,7 @@ pub(crate) struct Definition {
     /// The broker config that supplies the default value.
     pub(crate) broker_synonym: Option<&'static str>,
     /// The name and value of the `DEFAULT_CONFIG` synonym in `DescribeConfigs`, if there is one.
-    pub(crate) inherited: Option<(&'static str, &'static str)>,
+    pub(crate) default_synonym: Option<(&'static str, &'static str)>,
     pub(crate) documentation: &'static str,
 }
 
@@ -44,7 +44,7 @@ pub(crate) const DEFINITIONS: &[Definition] = &[
     with_synonym("flush.messages", Long(1), LONG_MAX, "log.flush.interval.messages")
         .documentation("After how many records the disk is forced to write. Here it never is."),
     with_synonym("flush.ms", Long(0), LONG_MAX, "log.flush.interval.ms")
-        .inherits(None)
+        .with_default_synonym(None)
         .documentation("After what time the disk is forced to write. Here it never is."),
     new("follower.replication.throttled.replicas", Replicas, "")
         .documentation("The followers that replicate slowly. One broker has none."),
@@ -111,7 +111,7 @@ pub(crate) const DEFINITIONS: &[Definition] = &[
     with_synonym("retention.bytes", Long(i64::MIN), "-1", "log.retention.bytes")
         .documentation("The bytes to keep of each partition; -1 keeps all."),
     with_synonym("retention.ms", Long(-1), WEEK, "log.retention.ms")
-        .inherits(Some(("log.retention.hours", "168")))
+        .with_default_synonym(Some(("log.retention.hours", "168")))
         .documentation("The age at which records are deleted; -1 keeps them for ever."),
     with_synonym("segment.bytes", Int(1 << 20, INT_MAX), "1073741824", "log.segment.bytes")
         .documentation(
@@ -120,10 +120,10 @@ pub(crate) const DEFINITIONS: &[Definition] = &[
     with_synonym("segment.index.bytes", Int(4, INT_MAX), "10485760", "log.index.size.max.bytes")
         .documentation("The most bytes of a segment's offset index. Here it is in memory."),
     with_synonym("segment.jitter.ms", Long(0), "0", "log.roll.jitter.ms")
-        .inherits(None)
+        .with_default_synonym(None)
         .documentation("By how much the time of a segment varies. Here it does not."),
     with_synonym("segment.ms", Long(1), WEEK, "log.roll.ms")
-        .inherits(None)
+        .with_default_synonym(None)
         .documentation("The time that the records of a segment span at most."),
     with_synonym(
         "unclean.leader.election.enable",
@@ -143,7 +143,7 @@ pub(crate) fn find(name: &str) -> Option<&'static Definition> {
 }
 
 pub(super) const fn new(name: &'static str, kind: Kind, default: &'static str) -> Definition {
-    Definition { name, kind, default, broker_synonym: None, inherited: None, documentation: "" }
+    Definition { name, kind, default, broker_synonym: None, default_synonym: None, documentation: "" }
 }
 
 /// Defines a config whose default comes from a broker config.
@@ -153,18 +153,18 @@ pub(super) const fn with_synonym(
     default: &'static str,
     broker_synonym: &'static str,
 ) -> Definition {
-    let inherited = Some((broker_synonym, default));
-    Definition { broker_synonym: Some(broker_synonym), inherited, ..new(name, kind, default) }
+    let default_synonym = Some((broker_synonym, default));
+    Definition { broker_synonym: Some(broker_synonym), default_synonym, ..new(name, kind, default) }
 }
 
 impl Definition {
     /// Finds a config by name. `definitions` must be sorted by name.
-    pub(crate) fn find(among: &'static [Self], name: &str) -> Option<&'static Self> {
-        among.get(among.binary_search_by_key(&name, |definition| definition.name).ok()?)
+    pub(crate) fn find(definitions: &'static [Self], name: &str) -> Option<&'static Self> {
+        definitions.get(definitions.binary_search_by_key(&name, |definition| definition.name).ok()?)
     }
 
-    pub(super) const fn inherits(self, inherited: Option<(&'static str, &'static str)>) -> Self {
-        Self { inherited, ..self }
+    pub(super) const fn with_default_synonym(self, default_synonym: Option<(&'static str, &'static str)>) -> Self {
+        Self { default_synonym, ..self }
     }
 
     pub(super) const fn documentation(self, documentation: &'static str) -> Self {

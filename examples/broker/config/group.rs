@@ -30,9 +30,9 @@ macro_rules! inherited {
 }
 
 /// A config without a broker synonym.
-macro_rules! plain {
+macro_rules! without_broker_synonym {
     ($name:expr, $kind:expr, $default:literal) => {
-        new($name, $kind, $default).inherits(Some(($name, $default))).documentation(NO_SHARE_GROUPS)
+        new($name, $kind, $default).with_default_synonym(Some(($name, $default))).documentation(NO_SHARE_GROUPS)
     };
 }
 
@@ -56,16 +56,16 @@ pub(crate) const DEFINITIONS: &[Definition] = &[
         "45000",
         "The time without a heartbeat after which a member of a consumer group is fenced."
     ),
-    plain!("errors.deadletterqueue.copy.record.enable", Boolean, "false"),
-    plain!(DEAD_LETTER_TOPIC, AnyString, ""),
+    without_broker_synonym!("errors.deadletterqueue.copy.record.enable", Boolean, "false"),
+    without_broker_synonym!(DEAD_LETTER_TOPIC, AnyString, ""),
     inherited!("share.assignment.interval.ms", Bounded(0, 15_000), "1000", NO_SHARE_GROUPS),
-    plain!("share.auto.offset.reset", OffsetReset, "latest"),
+    without_broker_synonym!("share.auto.offset.reset", OffsetReset, "latest"),
     inherited!("share.delivery.count.limit", Bounded(2, 10), "5", NO_SHARE_GROUPS),
     inherited!("share.heartbeat.interval.ms", Bounded(5_000, 15_000), "5000", NO_SHARE_GROUPS),
-    plain!("share.isolation.level", OneOf(ISOLATION_LEVELS), "read_uncommitted"),
+    without_broker_synonym!("share.isolation.level", OneOf(ISOLATION_LEVELS), "read_uncommitted"),
     inherited!("share.partition.max.record.locks", Bounded(100, 4_000), "2000", NO_SHARE_GROUPS),
     inherited!("share.record.lock.duration.ms", Bounded(15_000, 60_000), "30000", NO_SHARE_GROUPS),
-    plain!("share.renew.acknowledge.enable", Boolean, "true"),
+    without_broker_synonym!("share.renew.acknowledge.enable", Boolean, "true"),
     inherited!("share.session.timeout.ms", Bounded(45_000, 60_000), "45000", NO_SHARE_GROUPS),
     inherited!(
         "streams.assignment.interval.ms",

@@ -52,7 +52,7 @@ pub(crate) enum Source {
     DynamicBroker,
     DynamicDefault,
     /// A static config or a command-line option of the broker.
-    Broker,
+    StaticBroker,
     Default,
 }
 
@@ -69,7 +69,7 @@ impl Defaults {
         Self {
             static_config: Arc::new(args.static_config()),
             dynamic: None,
-            expires_records: args.is_member(),
+            expires_records: args.is_clustered(),
             retention_bytes: args.retention_bytes,
             segment_bytes: args.segment_bytes,
             heartbeat_ms: args.heartbeat_ms,
@@ -78,7 +78,7 @@ impl Defaults {
 
     /// Returns these defaults, overridden by the dynamic configs that the image has for this
     /// broker.
-    pub(crate) fn at(&self, image: &ClusterImage, broker_id: i32) -> Self {
+    pub(crate) fn with_dynamic_configs(&self, image: &ClusterImage, broker_id: i32) -> Self {
         Self { dynamic: Some((image.clone(), broker_id)), ..self.clone() }
     }
 
@@ -103,7 +103,7 @@ impl Defaults {
             definition.kind.check(definition.name, value).ok()?;
             Some((definition.kind.canonical(value), source))
         };
-        let own = self.configured(definition).or_else(|| match definition.name {
+        let static_value = self.configured(definition).or_else(|| match definition.name {
             "retention.bytes" => self.retention_bytes.map(|bytes| bytes.to_string()),
             "retention.ms" if !self.expires_records => Some("-1".to_owned()),
             "segment.bytes" => Some(self.segment_bytes.to_string()),
@@ -112,13 +112,13 @@ impl Defaults {
             }
             _ => None,
         });
-        let own = own.map(|value| (value, Source::Broker));
-        [dynamic(Source::DynamicBroker), dynamic(Source::DynamicDefault), own].into_iter().flatten()
+        let static_value = static_value.map(|value| (value, Source::StaticBroker));
+        [dynamic(Source::DynamicBroker), dynamic(Source::DynamicDefault), static_value].into_iter().flatten()
     }
 
     /// The static value of the config's broker synonym, if it is set.
     fn configured(&self, definition: &Definition) -> Option<String> {
-        self.static_config.default_of(definition.broker_synonym?)
+        self.static_config.synonym_value(definition.broker_synonym?)
     }
 
     /// The effective value for a topic or a group, and its source. An override is reported with
@@ -281,11 +281,11 @@ impl Values<'_> {
     /// The size limit of the log. `--retention-bytes` is enforced batch by batch. As in Kafka, a
     /// topic's `retention.bytes` is the minimum to retain: the log may exceed it by one segment.
     fn retention_bytes(&self, segment_bytes: u64) -> Option<usize> {
-        let is_option = |it: &Definition| {
-            self.defaults.value(it).1 == Source::Broker && self.defaults.configured(it).is_none()
+        let is_from_flag = |it: &Definition| {
+            self.defaults.value(it).1 == Source::StaticBroker && self.defaults.configured(it).is_none()
         };
         if !self.overrides.contains_key("retention.bytes")
-            && find("retention.bytes").is_some_and(is_option)
+            && find("retention.bytes").is_some_and(is_from_flag)
         {
             return self.defaults.retention_bytes;
         }

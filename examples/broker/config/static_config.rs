@@ -101,8 +101,8 @@ pub(super) const TOPIC_CONFIGS: &[&str] = &[
 /// The type of a broker config, or `None` if the broker ignores the config.
 fn kind(name: &str) -> Option<Kind> {
     let own = CONFIGS.iter().find(|(known, _)| *known == name).map(|(_, kind)| *kind);
-    let mut of_topics = DEFINITIONS.iter().filter(|it| TOPIC_CONFIGS.contains(&it.name));
-    own.or_else(|| Some(of_topics.find(|it| it.broker_synonym == Some(name))?.kind))
+    let mut topic_configs = DEFINITIONS.iter().filter(|it| TOPIC_CONFIGS.contains(&it.name));
+    own.or_else(|| Some(topic_configs.find(|it| it.broker_synonym == Some(name))?.kind))
 }
 
 /// Parses and validates `KEY=VALUE`.
@@ -139,7 +139,7 @@ impl StaticConfig {
     }
 
     /// Overwrites `value` if the config is set.
-    pub(crate) fn set<T: FromStr>(&self, name: &str, value: &mut T) {
+    pub(crate) fn read_into<T: FromStr>(&self, name: &str, value: &mut T) {
         if let Some(configured) = self.get(name) {
             *value = configured;
         }
@@ -154,7 +154,7 @@ impl StaticConfig {
     }
 
     /// The value of a broker synonym. As in Kafka, milliseconds override minutes and hours.
-    pub(super) fn default_of(&self, name: &str) -> Option<String> {
+    pub(super) fn synonym_value(&self, name: &str) -> Option<String> {
         let in_units = |name, unit_ms: i64| Some((self.get::<i64>(name)? * unit_ms).max(-1));
         let converted = match name {
             "log.retention.ms" => in_units("log.retention.minutes", MINUTE_MS)
@@ -227,13 +227,13 @@ impl StaticConfig {
 
     pub(crate) fn replication(&self) -> ReplicationConfig {
         let mut config = ReplicationConfig::default();
-        self.set("min.insync.replicas", &mut config.min_insync_replicas);
-        self.set("replica.fetch.backoff.ms", &mut config.replica_fetch_backoff_ms);
-        self.set("replica.fetch.max.bytes", &mut config.replica_fetch_max_bytes);
-        self.set("replica.fetch.min.bytes", &mut config.replica_fetch_min_bytes);
-        self.set("replica.fetch.response.max.bytes", &mut config.replica_fetch_response_max_bytes);
-        self.set("replica.fetch.wait.max.ms", &mut config.replica_fetch_wait_max_ms);
-        self.set("replica.lag.time.max.ms", &mut config.replica_lag_time_max_ms);
+        self.read_into("min.insync.replicas", &mut config.min_insync_replicas);
+        self.read_into("replica.fetch.backoff.ms", &mut config.replica_fetch_backoff_ms);
+        self.read_into("replica.fetch.max.bytes", &mut config.replica_fetch_max_bytes);
+        self.read_into("replica.fetch.min.bytes", &mut config.replica_fetch_min_bytes);
+        self.read_into("replica.fetch.response.max.bytes", &mut config.replica_fetch_response_max_bytes);
+        self.read_into("replica.fetch.wait.max.ms", &mut config.replica_fetch_wait_max_ms);
+        self.read_into("replica.lag.time.max.ms", &mut config.replica_lag_time_max_ms);
         if self.get::<String>("replica.selector.class").is_some() {
             config.replica_selector = ReplicaSelector::RackAware;
         }

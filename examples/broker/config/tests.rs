@@ -24,8 +24,8 @@ fn topic_config(pairs: &[(&str, &str)]) -> TopicConfig {
 }
 
 /// A batch of one record, whose timestamp is `delta_ms` after `NOW`.
-fn batch(value: &[u8], later: i64) -> Vec<u8> {
-    one_record(NOW.saturating_add(later), value)
+fn batch(value: &[u8], delta_ms: i64) -> Vec<u8> {
+    one_record(NOW.saturating_add(delta_ms), value)
 }
 
 #[test]
@@ -108,8 +108,8 @@ fn invalid_values_get_kafkas_messages() {
              Topic cannot be configured with remote log storage.",
         ),
     ] {
-        let refused = TopicConfig::new(&defaults(), overrides(&[(name, value)]));
-        assert_eq!(refused.unwrap_err(), expected);
+        let rejected = TopicConfig::new(&defaults(), overrides(&[(name, value)]));
+        assert_eq!(rejected.unwrap_err(), expected);
     }
     let lags = overrides(&[("min.compaction.lag.ms", "2"), ("max.compaction.lag.ms", "1")]);
     assert_eq!(
@@ -119,7 +119,7 @@ fn invalid_values_get_kafkas_messages() {
 }
 
 #[test]
-fn odd_values_that_kafka_accepts_are_described_as_it_does() {
+fn unusual_valid_values_are_normalized_as_in_kafka() {
     for (name, value, described) in [
         ("remote.copy.lag.ms", "-1", "-1"),
         ("cleanup.policy", "compact, compact", "compact"),
@@ -152,7 +152,7 @@ fn each_topic_config_has_its_source() {
     let config = TopicConfig::new(&defaults, overrides(&[("retention.ms", "7")])).unwrap();
     let value = |name| config.value(&defaults, find(name).unwrap());
     assert_eq!(value("retention.ms"), ("7".to_owned(), Source::Topic));
-    assert_eq!(value("retention.bytes"), ("5000".to_owned(), Source::Broker));
+    assert_eq!(value("retention.bytes"), ("5000".to_owned(), Source::StaticBroker));
     assert_eq!(value("max.message.bytes"), ("1048588".to_owned(), Source::Default));
 }
 
@@ -210,7 +210,7 @@ fn a_batch_is_limited_by_max_message_bytes() {
 }
 
 #[test]
-fn a_record_may_not_hide_its_size_in_its_compression() {
+fn compressed_records_are_limited_by_max_decompressed_message_bytes() {
     let large = batch(&[0; 10_000], 0);
     let small = validate_and_append(&[("compression.type", "gzip")], large.clone()).unwrap();
     assert!(small.len() < 1_000);
@@ -223,18 +223,18 @@ fn a_record_may_not_hide_its_size_in_its_compression() {
 fn timestamps_are_create_time_or_log_append_time() {
     let limits =
         [("message.timestamp.before.max.ms", "10"), ("message.timestamp.after.max.ms", "20")];
-    for (later, is_accepted) in [(-11, false), (-10, true), (20, true), (21, false)] {
-        let admitted = validate_and_append(&limits, batch(b"v", later));
-        assert_eq!(admitted.is_ok(), is_accepted, "{later}");
+    for (delta_ms, is_accepted) in [(-11, false), (-10, true), (20, true), (21, false)] {
+        let stored = validate_and_append(&limits, batch(b"v", delta_ms));
+        assert_eq!(stored.is_ok(), is_accepted, "{delta_ms}");
         assert!(
-            admitted.is_ok_and(|it| header(&it).timestamp_type == TimestampType::CreateTime)
+            stored.is_ok_and(|it| header(&it).timestamp_type == TimestampType::CreateTime)
                 == is_accepted
         );
     }
     let append_time = [limits[0], limits[1], ("message.timestamp.type", "LogAppendTime")];
-    let admitted = validate_and_append(&append_time, batch(b"v", 1_000)).unwrap();
-    assert_eq!(header(&admitted).max_timestamp, NOW);
-    assert_eq!(header(&admitted).timestamp_type, TimestampType::LogAppendTime);
+    let stored = validate_and_append(&append_time, batch(b"v", 1_000)).unwrap();
+    assert_eq!(header(&stored).max_timestamp, NOW);
+    assert_eq!(header(&stored).timestamp_type, TimestampType::LogAppendTime);
 }
 
 #[test]
@@ -304,18 +304,18 @@ fn static_configs_are_the_defaults_of_topics() {
         let defaults = Defaults::of(&Args { config, ..Args::default() });
         defaults.value(find(name).unwrap())
     };
-    let own = |value: &str| (value.to_owned(), Source::Broker);
+    let from_broker = |value: &str| (value.to_owned(), Source::StaticBroker);
     let (hours, ms) = ("log.retention.hours=2", "log.retention.ms= 5");
-    assert_eq!(value(&[hours], "retention.ms"), own("7200000"));
-    assert_eq!(value(&[ms, hours], "retention.ms"), own("5"));
-    assert_eq!(value(&["log.retention.minutes=-1", hours], "retention.ms"), own("-1"));
-    assert_eq!(value(&["message.max.bytes=9"], "max.message.bytes"), own("9"));
+    assert_eq!(value(&[hours], "retention.ms"), from_broker("7200000"));
+    assert_eq!(value(&[ms, hours], "retention.ms"), from_broker("5"));
+    assert_eq!(value(&["log.retention.minutes=-1", hours], "retention.ms"), from_broker("-1"));
+    assert_eq!(value(&["message.max.bytes=9"], "max.message.bytes"), from_broker("9"));
     let ignored = value(&["log.preallocate=true"], "preallocate");
     assert_eq!(ignored, ("false".to_owned(), Source::Default));
 }
 
 #[test]
-fn overrides_without_an_effect_are_named() {
+fn ignored_overrides_are_listed() {
     let overrides = overrides(&[
         ("flush.messages", "1"),
         ("of.a.later.version", "1"),

@@ -1,7 +1,7 @@
 //! Admission: the `AddPartitionsToTxn` call that verifies or adds a partition before a
 //! transactional write (KIP-890). The coordinator may be on this broker or on another.
 
-use super::{Coordinators, host};
+use super::{Coordinators, runtime};
 use crate::storage::Priority;
 use crate::topics::Topics;
 use kafka_coordination::ErrorCode;
@@ -84,7 +84,7 @@ impl Coordinators {
         let mut exchange = Exchange::new(request.into(), &context).ok()?;
         while let Some((id, Call::Transaction(call))) = exchange.next_call() {
             let reply = match self.transactions.start(call, Priority::Normal) {
-                Ok(receiver) => host::reply(receiver).await,
+                Ok(receiver) => runtime::reply(receiver).await,
                 Err(code) => code.into(),
             };
             exchange.complete(id, reply);

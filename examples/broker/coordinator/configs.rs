@@ -14,11 +14,11 @@ const MAX_IDS: usize = 100_000;
 const PLUGIN_TIMEOUT_MS: u32 = 600_000;
 
 /// The lower bound of one coordinator's memory limit, regardless of the partition count.
-const MIN_SHARE: usize = 1 << 20;
+const MIN_COORDINATOR_BYTES: usize = 1 << 20;
 
 /// Divides a memory limit among the coordinators of `partitions` partitions.
-pub(super) fn share(limit: usize, partitions: u32) -> usize {
-    (limit / partitions.max(1) as usize).max(MIN_SHARE)
+pub(super) fn bytes_per_coordinator(limit: usize, partitions: u32) -> usize {
+    (limit / partitions.max(1) as usize).max(MIN_COORDINATOR_BYTES)
 }
 
 pub(super) fn groups(args: &Args) -> Result<GroupConfig, GroupConfigError> {

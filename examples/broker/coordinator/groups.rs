@@ -1,7 +1,7 @@
 //! A group coordinator: applying metadata updates, and executing outputs other than responses.
 
-use super::configs::share;
-use super::host::{Coordinator, Hosted};
+use super::configs::bytes_per_coordinator;
+use super::runtime::{Coordinator, CoordinatorContext};
 use super::plugin::Plugin;
 use super::regexes;
 use crate::config::{group, overrides_in};
@@ -82,7 +82,7 @@ impl Coordinator for Groups {
     ) -> Self {
         let mut random = HostRandom::new();
         let config = shared.config.clone().with_hash_seed(random.next_u64());
-        let config = config.with_bytes_max(share(shared.bytes_max, partitions));
+        let config = config.with_bytes_max(bytes_per_coordinator(shared.bytes_max, partitions));
         let topology = shared.topology.clone().with_hash_seed(random.next_u64());
         let mut groups = Self {
             shard: GroupShard::with_topology(config, topology, epoch),
@@ -124,16 +124,16 @@ impl Coordinator for Groups {
         }
     }
 
-    fn execute(hosted: &Arc<Hosted<Self>>, outputs: Vec<GroupOutput>) -> Vec<GroupOutput> {
+    fn execute(context: &Arc<CoordinatorContext<Self>>, outputs: Vec<GroupOutput>) -> Vec<GroupOutput> {
         let mut next = Vec::new();
         for output in outputs {
             let GroupOutput::ResolveRegexes { group_id, regexes, .. } = output else {
                 error!(?output, "the group coordinator's output is not executed");
                 continue;
             };
-            let Some(image) = hosted.inspect(|groups| groups.image.clone()) else { break };
-            regexes::resolve(&group_id, &regexes, &image, hosted.clock.timestamp(), |resolved| {
-                next.extend(hosted.poll_after(Priority::Normal, |groups| {
+            let Some(image) = context.inspect(|groups| groups.image.clone()) else { break };
+            regexes::resolve(&group_id, &regexes, &image, context.clock.timestamp(), |resolved| {
+                next.extend(context.poll_after(Priority::Normal, |groups| {
                     groups.with_env(|it, env| {
                         it.coordinator().resolved(&group_id, resolved, env);
                     });

@@ -1,8 +1,8 @@
 //! Routing transaction markers from the coordinators to the partition leaders.
 
-use super::Pending;
+use super::PendingReply;
 use super::groups::Groups;
-use super::host::{Coordinator as _, Host, Hosted};
+use super::runtime::{Coordinator as _, CoordinatorRuntime, CoordinatorContext};
 use super::transactions::Transactions;
 use crate::peers::{MarkerResult, MarkerSource, TransactionChannels};
 use crate::storage::Priority;
@@ -26,14 +26,14 @@ const WRITTEN: MarkOutcome = MarkOutcome::Answered(ErrorCode::None);
 
 /// A weak reference to the transaction coordinator that has sent a marker.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Sender(Weak<Hosted<Transactions>>);
+pub(super) struct CoordinatorRef(Weak<CoordinatorContext<Transactions>>);
 
 /// Routes markers to their partition leaders. Kafka: `TransactionMarkerChannelManager`.
 #[derive(Debug)]
 pub(super) struct MarkerRouter {
     pub(super) cache: Arc<MetadataCache>,
-    pub(super) groups: Arc<Host<Groups>>,
-    pub(super) channels: Arc<TransactionChannels<Sender>>,
+    pub(super) groups: Arc<CoordinatorRuntime<Groups>>,
+    pub(super) channels: Arc<TransactionChannels<CoordinatorRef>>,
     pub(super) spawner: Spawner,
 }
 
@@ -43,10 +43,10 @@ impl MarkerRouter {
     /// returns its new outputs.
     pub(super) fn send(
         &self,
-        hosted: &Arc<Hosted<Transactions>>,
+        context: &Arc<CoordinatorContext<Transactions>>,
         outputs: Vec<TransactionOutput>,
     ) -> Vec<TransactionOutput> {
-        let (topics, source) = (self.cache.topics(), Sender(Arc::downgrade(hosted)));
+        let (topics, source) = (self.cache.topics(), CoordinatorRef(Arc::downgrade(context)));
         let (mut results, mut waiting) = (Vec::new(), Vec::new());
         let mut remote: BTreeMap<i32, Vec<_>> = BTreeMap::new();
         for output in outputs {
@@ -65,7 +65,7 @@ impl MarkerRouter {
                 }
                 Some(Some(_)) => {
                     let call = Call::write_marker(marker, partition.clone());
-                    match Pending::start(&self.groups, &topics, call, Priority::Cleanup).try_reply()
+                    match PendingReply::start(&self.groups, &topics, call, Priority::Cleanup).try_reply()
                     {
                         Ok(reply) => results.push((mark, partition, reply.into())),
                         Err(pending) => waiting.push((mark, partition, pending)),
@@ -80,33 +80,33 @@ impl MarkerRouter {
             self.spawner.spawn(source.clone().await_markers(waiting));
         }
         self.delay_failures(&source, &mut results);
-        report(hosted, &results)
+        report(context, &results)
     }
 
     /// Removes the failures from `results`, and reports them after the backoff.
-    fn delay_failures(&self, source: &Sender, results: &mut Vec<MarkerResult>) {
+    fn delay_failures(&self, source: &CoordinatorRef, results: &mut Vec<MarkerResult>) {
         let has_failed = |it: &mut MarkerResult| !matches!(it.2, WRITTEN | MarkOutcome::Deleted);
         let failed: Vec<_> = results.extract_if(.., has_failed).collect();
         if !failed.is_empty() {
             let source = source.clone();
             self.spawner.spawn(async move {
                 sleep(BACKOFF).await;
-                if let Some(hosted) = source.0.upgrade() {
-                    hosted.execute(report(&hosted, &failed));
+                if let Some(context) = source.0.upgrade() {
+                    context.execute(report(&context, &failed));
                 }
             });
         }
     }
 }
 
-impl PartialEq for Sender {
+impl PartialEq for CoordinatorRef {
     fn eq(&self, other: &Self) -> bool {
         self.0.ptr_eq(&other.0)
     }
 }
 
-impl Sender {
-    async fn await_markers(self, waiting: Vec<(MarkId, TopicPartition, Pending)>) {
+impl CoordinatorRef {
+    async fn await_markers(self, waiting: Vec<(MarkId, TopicPartition, PendingReply)>) {
         let mut results = Vec::new();
         for (mark, partition, pending) in waiting {
             results.push((mark, partition, pending.reply().await.into()));
@@ -115,17 +115,17 @@ impl Sender {
     }
 }
 
-impl MarkerSource for Sender {
+impl MarkerSource for CoordinatorRef {
     fn report(&self, mut results: Vec<MarkerResult>) {
-        if let Some(hosted) = self.0.upgrade() {
-            hosted.shared.markers.delay_failures(self, &mut results);
-            hosted.execute(report(&hosted, &results));
+        if let Some(context) = self.0.upgrade() {
+            context.shared.markers.delay_failures(self, &mut results);
+            context.execute(report(&context, &results));
         }
     }
 }
 
-fn report(hosted: &Hosted<Transactions>, results: &[MarkerResult]) -> Vec<TransactionOutput> {
-    hosted.poll_after(Priority::Cleanup, |transactions| {
+fn report(context: &CoordinatorContext<Transactions>, results: &[MarkerResult]) -> Vec<TransactionOutput> {
+    context.poll_after(Priority::Cleanup, |transactions| {
         transactions.with_env(|shard, env| {
             for transaction in results.chunk_by(|one, next| one.0 == next.0) {
                 let Some(&(mark, ..)) = transaction.first() else { continue };

@@ -36,11 +36,11 @@ pub(super) fn import_transactions(
         transactions.insert(id, entry);
     }
     if !transactions.is_empty() {
-        let refused = |error| io::Error::other(format!("{TRANSACTION_STATE_TOPIC}: {error}"));
-        ensure_topic(TRANSACTION_STATE_TOPIC).map_err(refused)?;
+        let to_io_error = |error| io::Error::other(format!("{TRANSACTION_STATE_TOPIC}: {error}"));
+        ensure_topic(TRANSACTION_STATE_TOPIC).map_err(to_io_error)?;
         let topics = coordinators.cache.topics();
         // A data directory of version 0.1.0 has one partition for each internal topic.
-        let partition = topics.partition(TRANSACTION_STATE_TOPIC, 0).map_err(refused)?;
+        let partition = topics.partition(TRANSACTION_STATE_TOPIC, 0).map_err(to_io_error)?;
         for (id, entry) in transactions {
             let change = EntryChange { values: entry.values, partitions: PartitionChange::Keep };
             let (mut key, mut value) = (Vec::new(), Vec::new());
@@ -51,7 +51,7 @@ pub(super) fn import_transactions(
                 topics.image().transaction_version(),
                 &mut value,
             );
-            partition.append_unchecked(&[(&key, &value)]).map_err(refused)?;
+            partition.append_unchecked(&[(&key, &value)]).map_err(to_io_error)?;
         }
         // The running coordinator loaded an empty log, and has not seen these records.
         let epoch = partition.with_log(|log| log.leader_epoch()).unwrap_or_default();

@@ -4,7 +4,7 @@
 //! The crate has the coordinator logic, and turns requests into [`Call`]s. This module adds locks,
 //! tasks and waiting:
 //!
-//! - [`host`] elects, loads, polls and resigns both types of coordinator;
+//! - [`runtime`] elects, loads, polls and resigns both types of coordinator;
 //! - [`groups`] and [`transactions`] supply the environment and execute the outputs of each type;
 //! - [`markers`] sends transaction markers to partition leaders, and [`admission`] sends
 //!   `AddPartitionsToTxn` to transaction coordinators, on this broker or another;
@@ -16,7 +16,7 @@
 mod admission;
 mod configs;
 mod groups;
-mod host;
+mod runtime;
 mod markers;
 mod migration;
 mod plugin;
@@ -32,7 +32,7 @@ use crate::storage::{Priority, Store};
 use crate::tasks::Spawner;
 use crate::topics::{MetadataCache, Topics};
 use groups::Groups;
-use host::Host;
+use runtime::CoordinatorRuntime;
 use kafka_coordination::group::GroupStats;
 use kafka_coordination::metadata::{ClusterImage, CoordinatorType, ImageChanges, ImageUpdate};
 use kafka_coordination::wire::dispatch::{AdmissionCall, Call, Exchange, Reply};
@@ -53,14 +53,14 @@ const DESCRIPTIONS: &str = "topology-descriptions";
 /// The coordinators of this broker.
 #[derive(Debug)]
 pub(crate) struct Coordinators {
-    groups: Arc<Host<Groups>>,
-    transactions: Arc<Host<Transactions>>,
-    channels: Arc<TransactionChannels<markers::Sender>>,
+    groups: Arc<CoordinatorRuntime<Groups>>,
+    transactions: Arc<CoordinatorRuntime<Transactions>>,
+    channels: Arc<TransactionChannels<markers::CoordinatorRef>>,
     cache: Arc<MetadataCache>,
     producer_ids: Arc<ProducerIds>,
     clock: SystemClock,
     /// Whether the broker is in a cluster, where other brokers can become the partitions' leaders.
-    is_member: bool,
+    is_clustered: bool,
 }
 
 impl Coordinators {
@@ -72,15 +72,15 @@ impl Coordinators {
         clock: SystemClock,
         spawner: &Spawner,
     ) -> Result<Self, Box<dyn Error + Send + Sync>> {
-        let is_member = args.is_member();
-        let root = args.data_dir.as_ref().filter(|_| !is_member);
+        let is_clustered = args.is_clustered();
+        let root = args.data_dir.as_ref().filter(|_| !is_clustered);
         let shared = groups::Shared {
             plugin: Plugin::open(root.map(|root| root.join(DESCRIPTIONS)), args.stall_plugin)?,
             config: configs::groups(args)?,
             topology: configs::topology(args),
             bytes_max: limits.groups,
         };
-        let groups = Host::new(shared, clock, spawner.clone());
+        let groups = CoordinatorRuntime::new(shared, clock, spawner.clone());
         let channels = Arc::new(TransactionChannels::new(Arc::clone(&cache), spawner.clone()));
         let shared = transactions::Shared {
             config: configs::transactions(args)?,
@@ -93,8 +93,8 @@ impl Coordinators {
                 spawner: spawner.clone(),
             },
         };
-        let transactions = Host::new(shared, clock, spawner.clone());
-        Ok(Self { groups, transactions, channels, cache, producer_ids, clock, is_member })
+        let transactions = CoordinatorRuntime::new(shared, clock, spawner.clone());
+        Ok(Self { groups, transactions, channels, cache, producer_ids, clock, is_clustered })
     }
 
     /// Starts a coordinator, when this broker leads a partition of an internal topic in a new
@@ -122,7 +122,7 @@ impl Coordinators {
     /// Evicts the topology descriptions of a partition's groups in a cluster, where another leader
     /// may delete or replace them.
     fn evict_descriptions(&self, partition: u32) {
-        if self.is_member {
+        if self.is_clustered {
             let partitions =
                 self.cache.topics().coordinator_partition_count(CoordinatorType::Group);
             self.groups
@@ -133,22 +133,22 @@ impl Coordinators {
     }
 
     /// Passes the changed topics of an update to each group coordinator.
-    pub(crate) fn topics_changed(&self, image: &ClusterImage, it: &ImageChanges) {
-        for hosted in self.groups.all() {
-            hosted.update(Priority::Normal, |groups| groups.set_image(image, it));
+    pub(crate) fn topics_changed(&self, image: &ClusterImage, changes: &ImageChanges) {
+        for context in self.groups.all() {
+            context.update(Priority::Normal, |groups| groups.set_image(image, changes));
         }
     }
 
     /// Applies the group configs and the features that an update has changed.
     pub(crate) fn configs_changed(&self, update: &ImageUpdate) {
         if update.configs().next().is_some() {
-            for hosted in self.groups.all() {
-                hosted.inspect(|groups| groups.configure(update.image(), update.configs()));
+            for context in self.groups.all() {
+                context.inspect(|groups| groups.configure(update.image(), update.configs()));
             }
         }
         if update.has_feature_changes() {
-            for hosted in self.transactions.all() {
-                hosted.inspect(|it| it.version = update.image().transaction_version());
+            for context in self.transactions.all() {
+                context.inspect(|it| it.version = update.image().transaction_version());
             }
         }
     }
@@ -173,21 +173,21 @@ impl Coordinators {
     /// Whether a transactional id has an open transaction on this broker.
     pub(crate) fn has_open_transaction(&self, topics: &Topics, transactional_id: &str) -> bool {
         let partitions = topics.coordinator_partition_count(CoordinatorType::Transaction);
-        let hosted = self.transactions.get(partition_of(transactional_id, partitions));
-        hosted.is_ok_and(|hosted| hosted.inspect(|it| it.is_open(transactional_id)) == Some(true))
+        let context = self.transactions.get(partition_of(transactional_id, partitions));
+        context.is_ok_and(|context| context.inspect(|it| it.is_open(transactional_id)) == Some(true))
     }
 
     /// The number of transactional ids, and the number of ongoing or completing transactions.
     pub(crate) fn transaction_counts(&self) -> (usize, usize) {
         let all = self.transactions.all();
-        let stats = all.iter().filter_map(|hosted| hosted.inspect(Transactions::stats));
+        let stats = all.iter().filter_map(|context| context.inspect(Transactions::stats));
         stats.fold((0, 0), |(ids, open), it| (ids + it.ids, open + it.ongoing + it.completing))
     }
 
     /// The counters that the broker reports, summed over the group coordinators.
     pub(crate) fn group_stats(&self) -> GroupStats {
         let mut sum = GroupStats::default();
-        for stats in self.groups.all().iter().filter_map(|hosted| hosted.inspect(Groups::stats)) {
+        for stats in self.groups.all().iter().filter_map(|context| context.inspect(Groups::stats)) {
             sum.groups += stats.groups;
             sum.members += stats.members;
             sum.offsets += stats.offsets;
@@ -206,8 +206,8 @@ impl Coordinators {
             let started: Vec<_> = calls.map(|(id, it)| (id, self.start(it, priority))).collect();
             for (id, started) in started {
                 let reply = match started {
-                    Started::Local(pending) => pending.reply().await,
-                    Started::Admission(call) => {
+                    StartedCall::Local(pending) => pending.reply().await,
+                    StartedCall::Admission(call) => {
                         let mut codes =
                             self.admit(call.transactional_id(), &[call.admission()]).await;
                         call.finish(codes.pop().unwrap_or(ErrorCode::NetworkException))
@@ -218,38 +218,38 @@ impl Coordinators {
         }
     }
 
-    fn start(&self, call: Call, priority: Priority) -> Started {
-        Started::Local(match call {
-            Call::Admission(call) => return Started::Admission(call),
+    fn start(&self, call: Call, priority: Priority) -> StartedCall {
+        StartedCall::Local(match call {
+            Call::Admission(call) => return StartedCall::Admission(call),
             Call::Transaction(call) => {
-                self.transactions.start(call, priority).map_or_else(Pending::error, Pending::Shard)
+                self.transactions.start(call, priority).map_or_else(PendingReply::error, PendingReply::Shard)
             }
-            Call::NewProducerId => Pending::Ready(Reply::producer_id(self.producer_ids.next())),
-            call => Pending::start(&self.groups, &self.cache.topics(), call, priority),
+            Call::NewProducerId => PendingReply::Ready(Reply::producer_id(self.producer_ids.next())),
+            call => PendingReply::start(&self.groups, &self.cache.topics(), call, priority),
         })
     }
 }
 
 /// A call in progress, on this broker or another.
 #[derive(Debug)]
-enum Started {
-    Local(Pending),
+enum StartedCall {
+    Local(PendingReply),
     /// An `AddPartitionsToTxn` call, whose transaction coordinator may be on another broker.
     Admission(AdmissionCall),
 }
 
 /// The reply to a call on this broker, which may not be ready yet.
 #[derive(Debug)]
-enum Pending {
+enum PendingReply {
     Ready(Reply),
     Shard(Receiver<Reply>),
     Marker(Commit),
 }
 
-impl Pending {
+impl PendingReply {
     /// Starts a call to a group coordinator or to a partition. A transaction marker can go to
     /// either.
-    fn start(groups: &Host<Groups>, topics: &Topics, call: Call, priority: Priority) -> Self {
+    fn start(groups: &CoordinatorRuntime<Groups>, topics: &Topics, call: Call, priority: Priority) -> Self {
         let started = match call {
             Call::Group(call) => groups.start(call, priority).map(Self::Shard),
             Call::Marker { marker, partition } => {
@@ -281,7 +281,7 @@ impl Pending {
     async fn reply(self) -> Reply {
         match self {
             Self::Ready(reply) => reply,
-            Self::Shard(receiver) => host::reply(receiver).await,
+            Self::Shard(receiver) => runtime::reply(receiver).await,
             Self::Marker(commit) => commit.wait().await.err().unwrap_or(ErrorCode::None).into(),
         }
     }

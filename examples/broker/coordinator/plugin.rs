@@ -45,19 +45,19 @@ pub(crate) struct Plugin {
 
 #[derive(Debug, Default)]
 struct State {
-    groups: HashMap<String, Stored>,
+    groups: HashMap<String, StoredDescription>,
     bytes: usize,
     next_file: u64,
 }
 
 #[derive(Debug)]
-struct Stored {
+struct StoredDescription {
     file: u64,
     epoch: i32,
     description: Vec<u8>,
 }
 
-impl Stored {
+impl StoredDescription {
     const fn size(&self, group_id: &str) -> usize {
         OVERHEAD + group_id.len() + self.description.len()
     }
@@ -98,7 +98,7 @@ impl Plugin {
                 let Ok(file) = name.parse::<u64>() else { continue };
                 state.next_file = state.next_file.max(file.saturating_add(1));
                 let bytes = disk::read(&path)?.unwrap_or_default();
-                if let Some((group_id, stored)) = Stored::decode(file, &bytes) {
+                if let Some((group_id, stored)) = StoredDescription::decode(file, &bytes) {
                     state.groups.insert(group_id, stored);
                 } else {
                     warn!("{} is damaged, and may be deleted", path.display());
@@ -157,7 +157,7 @@ impl Plugin {
         let state = &mut *lock(&self.state);
         let previous = state.groups.get(group_id);
         let file = previous.map_or(state.next_file, |previous| previous.file);
-        let stored = Stored { file, epoch: epoch.get(), description: description.to_bytes() };
+        let stored = StoredDescription { file, epoch: epoch.get(), description: description.to_bytes() };
         let others = state.bytes - previous.map_or(0, |previous| previous.size(group_id));
         if stored.size(group_id) > MAX_BYTES {
             return Ending::Refused(Some("The topology description is larger than 1 MiB.".into()));
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn files_survive_a_restart_and_a_damaged_one_costs_only_its_group() {
+    fn descriptions_survive_a_restart_and_a_corrupt_file_is_skipped() {
         let scratch = Directory::new("plugin").unwrap();
         let directory = scratch.path().join("descriptions");
         let open = || Plugin::open(Some(directory.clone()), None).unwrap();
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn descriptions_are_limited_and_free_their_room() {
+    fn size_limits_are_enforced_and_removal_frees_capacity() {
         let plugin = Plugin::open(None, None).unwrap();
         let set = |group: u32, bytes| plugin.set(&group.to_string(), epoch(0), &description(bytes));
         assert!(matches!(set(0, MAX_BYTES), Ending::Refused(_)));

@@ -1,7 +1,7 @@
 //! A transaction coordinator: its producer ids, and the outputs that are not responses.
 
-use super::configs::share;
-use super::host::{Coordinator, Hosted};
+use super::configs::bytes_per_coordinator;
+use super::runtime::{Coordinator, CoordinatorContext};
 use super::markers::MarkerRouter;
 use crate::producer_ids::ProducerIds;
 use crate::random::HostRandom;
@@ -61,7 +61,7 @@ impl Coordinator for Transactions {
         epoch: i32,
     ) -> Self {
         let config = shared.config.clone().with_hash_seed(HostRandom::new().next_u64());
-        let config = config.with_bytes_max(share(shared.bytes_max, partitions));
+        let config = config.with_bytes_max(bytes_per_coordinator(shared.bytes_max, partitions));
         Self {
             shard: TransactionShard::new(config, epoch),
             version: image.transaction_version(),
@@ -98,9 +98,9 @@ impl Coordinator for Transactions {
     }
 
     fn execute(
-        hosted: &Arc<Hosted<Self>>,
+        context: &Arc<CoordinatorContext<Self>>,
         outputs: Vec<TransactionOutput>,
     ) -> Vec<TransactionOutput> {
-        hosted.shared.markers.send(hosted, outputs)
+        context.shared.markers.send(context, outputs)
     }
 }

@@ -5,7 +5,7 @@
 //! 2. [`FetchCache::visit`] lists the partitions to read. For an idle session it lists only the
 //!    partitions that are marked as changed.
 //! 3. The broker [`read`]s the partitions. If it has read less than `min_bytes`, the fetch waits
-//!    ([`waiting`]), and steps 2 and 3 are repeated.
+//!    ([`purgatory`]), and steps 2 and 3 are repeated.
 //! 4. [`FetchCache::finish`] selects the partitions of the response ([`respond`]), and updates the
 //!    session.
 //!
@@ -18,7 +18,7 @@ mod fault;
 mod read;
 mod respond;
 mod sessions;
-mod waiting;
+mod purgatory;
 
 pub(crate) use fault::SessionFaults;
 pub(crate) use sessions::Sessions;
@@ -41,7 +41,7 @@ use std::hash::BuildHasher;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
-use waiting::Waiter;
+use purgatory::DelayedFetch;
 
 /// The estimated cost of processing a partition, as an equivalent number of record bytes.
 const PARTITION_COST: usize = 200;
@@ -58,14 +58,14 @@ pub(crate) struct FetchHandler<'a> {
 
 /// The response to a fetch.
 #[derive(Debug)]
-pub(crate) struct Fetched {
+pub(crate) struct FetchResponseParts {
     /// The response, without records.
     pub(crate) response: FetchResponse,
     /// The records of each partition in `response`, in buffers that are shared with the logs.
     pub(crate) records: Vec<Vec<Bytes>>,
 }
 
-impl Fetched {
+impl FetchResponseParts {
     /// The estimated cost of encoding the response, as an equivalent number of record bytes.
     pub(crate) fn cost(&self) -> usize {
         self.records.len() * PARTITION_COST
@@ -95,7 +95,7 @@ impl FetchHandler<'_> {
         client_id: &str,
         version: i16,
         mut request: FetchRequest,
-    ) -> Fetched {
+    ) -> FetchResponseParts {
         // A session stores its topic names, so reject names that are too long to be valid.
         if request.topics.iter().any(|topic| topic.topic.len() > TopicName::MAX_LEN) {
             return self.reject(peer, ErrorCode::InvalidRequest);
@@ -104,13 +104,13 @@ impl FetchHandler<'_> {
         let max_wait = Duration::from_millis(request.max_wait_ms.max(0).unsigned_abs().into());
         let deadline = Instant::now() + max_wait;
         let mut reader = Reader::new(&request, version);
-        let principal = self.sessions().principals.hash_one((peer.from.ip(), client_id));
+        let principal = self.sessions().principals.hash_one((peer.remote_address.ip(), client_id));
         let sender = FetchSender { profile: reader.origin.profile(), principal };
         let (context, visit) = self.begin(version, sender, &request);
         drop(request);
         let (pass, reservation) = self.wait(&context, visit, &mut reader, deadline).await;
         peer.response = Some(reservation);
-        block_if_large(pass.found.len() * PARTITION_COST, || {
+        block_if_large(pass.results.len() * PARTITION_COST, || {
             self.finish(peer, version, context, pass)
         })
     }
@@ -131,7 +131,7 @@ impl FetchHandler<'_> {
             let context = cache.begin(request, &*topics, self.replicas.now());
             if request.metadata.is_full() {
                 // A full fetch has closed the session whose id it carries.
-                self.sessions().waiting.end_session(request.metadata.session_id);
+                self.sessions().purgatory.end_session(request.metadata.session_id);
             }
             let visit = Visit::new(&mut cache, &context, topics);
             (context, visit)
@@ -152,7 +152,7 @@ impl FetchHandler<'_> {
         reader: &mut Reader,
         deadline: Instant,
     ) -> (ReadPass, Reservation) {
-        let mut waiter: Option<Waiter<'_>> = None;
+        let mut waiter: Option<DelayedFetch<'_>> = None;
         let (mut missing, mut reserved, mut must_respond) = (None, None::<Reservation>, false);
         loop {
             let pass = block_if_large(visit.to_read.len() * PARTITION_COST, || {
@@ -166,15 +166,15 @@ impl FetchHandler<'_> {
             self.stats.partitions_read.add(pass.reads.len());
             // A partition that was already missing at the first read does not end the wait. A
             // partition that was deleted during the wait does.
-            let is_over = waiter.as_ref().is_some_and(Waiter::is_closed)
+            let is_interrupted = waiter.as_ref().is_some_and(DelayedFetch::is_closed)
                 || *missing.get_or_insert(pass.missing) < pass.missing;
-            let is_due =
-                context.kind() == ContextKind::Error || pass.is_due(context.partition_count());
-            must_respond |= is_due || is_over || Instant::now() >= deadline;
+            let should_respond =
+                context.kind() == ContextKind::Error || pass.should_respond(context.partition_count());
+            must_respond |= should_respond || is_interrupted || Instant::now() >= deadline;
             if must_respond {
                 let (bytes, responses) = (pass.memory(), &self.network.responses);
-                let fitting = reserved.take().filter(|reserved| reserved.bytes() >= bytes);
-                if let Some(reservation) = fitting.or_else(|| responses.try_reserve(bytes)) {
+                let sufficient = reserved.take().filter(|reserved| reserved.bytes() >= bytes);
+                if let Some(reservation) = sufficient.or_else(|| responses.try_reserve(bytes)) {
                     return (pass, reservation);
                 }
                 // The records are re-read once memory is reserved for them.
@@ -186,14 +186,14 @@ impl FetchHandler<'_> {
             match &waiter {
                 // Changes after the registration wake the waiter. One more read catches the changes
                 // before the registration.
-                None => waiter = Some(self.sessions().waiting.register(context, &visit.to_read)),
+                None => waiter = Some(self.sessions().purgatory.register(context, &visit.to_read)),
                 Some(waiter) => {
                     // A wait may be long, and must not keep deleted records or topics in memory.
                     drop((pass, visit));
                     tokio::select! {
                         () = waiter.woken() => {}
                         // Other requests need the memory that this fetch holds.
-                        () = self.network.work.shortage() => must_respond = true,
+                        () = self.network.work.reservation_failed() => must_respond = true,
                         () = tokio::time::sleep_until(deadline) => {}
                     }
                 }

@@ -50,13 +50,13 @@ pub(super) struct ReadResult {
 #[derive(Debug, Default)]
 pub(super) struct ReadPass {
     pub(super) reads: Vec<PartitionRead>,
-    pub(super) found: Vec<ReadResult>,
+    pub(super) results: Vec<ReadResult>,
     bytes: usize,
     min_bytes: usize,
     /// The number of partitions that are missing from the metadata. They do not shorten the wait.
     pub(super) missing: usize,
     /// Whether a partition's result completes the fetch regardless of `min_bytes`.
-    is_urgent: bool,
+    completes_fetch: bool,
 }
 
 /// Reads the partitions of one `Fetch` request.
@@ -101,7 +101,7 @@ impl Reader {
             let left = max_bytes.saturating_sub(pass.bytes);
             match self.read_one(topics, to_read, left, pass.bytes == 0) {
                 Some(result) => {
-                    pass.is_urgent |= result.completes_fetch();
+                    pass.completes_fetch |= result.completes_fetch();
                     pass.push(to_read, result);
                 }
                 None => missing.push(to_read),
@@ -154,23 +154,23 @@ impl ReadPass {
         self.bytes += result.size_bytes as usize;
         self.reads.push(result.session_read(to_read.slot));
         let PartitionToRead { topic_id, topic, partition, .. } = to_read.clone();
-        self.found.push(ReadResult { topic_id, topic, partition, result });
+        self.results.push(ReadResult { topic_id, topic, partition, result });
     }
 
     /// An upper bound on the size of a response with these results.
     pub(super) fn memory(&self) -> usize {
-        let of_partition = |found: &ReadResult| {
+        let partition_bytes = |found: &ReadResult| {
             let aborted = found.result.aborted_transactions.as_ref().map_or(0, Vec::len);
             let name = found.topic.as_ref().map_or(0, |name| name.len());
             FIXED_FIELDS_BYTES + name + aborted * size_of::<AbortedTransaction>()
         };
-        FIXED_FIELDS_BYTES + self.bytes + self.found.iter().map(of_partition).sum::<usize>()
+        FIXED_FIELDS_BYTES + self.bytes + self.results.iter().map(partition_bytes).sum::<usize>()
     }
 
     /// Whether to respond now. `partitions` is the partition count of the whole session, not of
     /// this pass: an idle session has nothing to read, and must wait. The cache lists partitions
     /// with errors in every pass, so the pass includes all missing partitions.
-    pub(super) fn is_due(&self, partitions: usize) -> bool {
-        self.missing >= partitions || self.is_urgent || self.bytes >= self.min_bytes
+    pub(super) fn should_respond(&self, partitions: usize) -> bool {
+        self.missing >= partitions || self.completes_fetch || self.bytes >= self.min_bytes
     }
 }

@@ -2,7 +2,7 @@
 //! counters.
 
 use super::read::{ReadPass, ReadResult};
-use super::{FetchHandler, Fetched};
+use super::{FetchHandler, FetchResponseParts};
 use crate::net::server::Peer;
 use crate::stats::{Client, Fetches};
 use crate::sync::lock;
@@ -18,11 +18,11 @@ const FIRST_WITH_IDS: i16 = 13;
 
 impl FetchHandler<'_> {
     /// Builds the error response for a request that is rejected before it reaches the cache.
-    pub(super) fn reject(&self, peer: &Peer, error: ErrorCode) -> Fetched {
+    pub(super) fn reject(&self, peer: &Peer, error: ErrorCode) -> FetchResponseParts {
         self.stats.fetches.error.add(1);
         peer.client.fetches.error.add(1);
         let response = FetchResponse::default().with_error_code(error.code());
-        Fetched { response, records: Vec::new() }
+        FetchResponseParts { response, records: Vec::new() }
     }
 
     /// Commits the results to the session, and builds the response.
@@ -32,7 +32,7 @@ impl FetchHandler<'_> {
         version: i16,
         context: FetchContext,
         mut pass: ReadPass,
-    ) -> Fetched {
+    ) -> FetchResponseParts {
         let (kind, sessions) = (context.kind(), self.sessions());
         let finished = {
             let mut cache = lock(&sessions.cache);
@@ -40,11 +40,11 @@ impl FetchHandler<'_> {
             cache.finish(context, &mut pass.reads, &mut *random, self.replicas.now())
         };
         if let Some(evicted) = finished.evicted {
-            sessions.waiting.end_session(evicted.session_id);
+            sessions.purgatory.end_session(evicted.session_id);
         }
         let mut response = ResponseBuilder::of(version, &finished);
         let (mut records, mut leaders) = (Vec::new(), BTreeSet::new());
-        for (_, found) in pass.reads.iter().zip(pass.found).filter(|(read, _)| read.is_included()) {
+        for (_, found) in pass.reads.iter().zip(pass.results).filter(|(read, _)| read.is_included()) {
             let ReadResult { topic_id, topic, partition, result } = found;
             let name = topic.as_deref().unwrap_or_default();
             response.push(topic_id, name, partition_data(partition, &result));
@@ -64,9 +64,9 @@ impl FetchHandler<'_> {
         self.stats.partitions_returned.add(records.len());
         peer.client.partitions_returned.add(records.len());
         if kind == ContextKind::Full && finished.session_id != 0 {
-            opened(&peer.client, version);
+            count_new_session(&peer.client, version);
         }
-        Fetched { response: response.finish(), records }
+        FetchResponseParts { response: response.finish(), records }
     }
 }
 
@@ -81,7 +81,7 @@ fn count(fetches: &Fetches, kind: ContextKind, is_error: bool) {
     counter.add(1);
 }
 
-fn opened(client: &Client, version: i16) {
+fn count_new_session(client: &Client, version: i16) {
     let sessions =
         if version >= FIRST_WITH_IDS { &client.sessions_by_id } else { &client.sessions_by_name };
     sessions.add(1);

@@ -1,6 +1,6 @@
 //! The fetch session cache, and the fetches that wait for a change.
 
-use super::waiting::Waiting;
+use super::purgatory::FetchPurgatory;
 use crate::random::HostRandom;
 use crate::sync::lock;
 use kafka_coordination::broker::PartitionChange;
@@ -17,7 +17,7 @@ pub(crate) struct Sessions {
     pub(super) cache: Mutex<FetchCache>,
     /// Generates session ids. Locked only while the cache is locked.
     pub(super) random: Mutex<HostRandom>,
-    pub(super) waiting: Waiting,
+    pub(super) purgatory: FetchPurgatory,
     /// Hashes a client's IP address and `client.id` to the principal that owns the client's
     /// sessions.
     pub(super) principals: RandomState,
@@ -38,7 +38,7 @@ impl Sessions {
         Ok(Self {
             cache: Mutex::new(FetchCache::new(config)),
             random: Mutex::new(random),
-            waiting: Waiting::default(),
+            purgatory: FetchPurgatory::default(),
             principals: RandomState::new(),
         })
     }
@@ -49,15 +49,15 @@ impl Sessions {
 
     /// Marks a changed partition in the sessions, and wakes the fetches that wait for it.
     pub(crate) fn partition_changed(&self, change: &PartitionChange) {
-        self.waiting.wake_partition(&change.topic, change.id.partition);
-        change.mark(&mut lock(&self.cache), |marked| self.waiting.wake_session(marked));
+        self.purgatory.wake_partition(&change.topic, change.id.partition);
+        change.mark(&mut lock(&self.cache), |marked| self.purgatory.wake_session(marked));
     }
 
     /// Like `partition_changed`, for a partition that was created, moved or deleted. Call it after
     /// the new topics are published.
     pub(crate) fn metadata_changed(&self, id: TopicId, topic: &TopicName, partition: i32) {
-        self.waiting.wake_partition(topic, partition);
-        let wake = |marked| self.waiting.wake_session(marked);
+        self.purgatory.wake_partition(topic, partition);
+        let wake = |marked| self.purgatory.wake_session(marked);
         lock(&self.cache).mark(id, topic, partition, Change::Metadata, wake);
     }
 }

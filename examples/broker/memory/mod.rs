@@ -68,7 +68,7 @@ impl Limits {
     }
 
     /// The maximum number of requests that decompress concurrently.
-    pub(crate) const fn decoders(&self) -> usize {
+    pub(crate) const fn decompression_permits(&self) -> usize {
         1 + self.records / 32 / self.codec
     }
 }

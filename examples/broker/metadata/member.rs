@@ -73,7 +73,7 @@ pub(crate) async fn run(
     tokio::select! {
         Err(fatal) = &mut observer => return Err(fatal),
         checked = catch_up(quorum, &config) => checked?,
-        () = until(stop, |stop| *stop > Stop::No) => return Ok(()),
+        () = wait_until(stop, |stop| *stop > Stop::No) => return Ok(()),
     }
     let interval = Duration::from_millis(config.heartbeat_interval_ms.into());
     let member = Member {
@@ -96,7 +96,7 @@ pub(crate) async fn run(
                 member.fail(fatal, Stop::Controlled);
             },
             async {
-                until(&disk::FAILURE, Option::is_some).await;
+                wait_until(&disk::FAILURE, Option::is_some).await;
                 if let Err(fatal) = check_disk() {
                     member.fail(fatal, Stop::Controlled);
                 }
@@ -127,9 +127,9 @@ fn lifecycle_config(quorum: &Quorum, advertised: &Endpoint) -> LifecycleConfig {
     registration.directories.push(quorum.identity.directory_id);
     registration.previous_epoch = quorum.identity.previous_epoch;
     let (mut config, static_config) = (LifecycleConfig::new(registration), &quorum.static_config);
-    static_config.set("broker.heartbeat.interval.ms", &mut config.heartbeat_interval_ms);
+    static_config.read_into("broker.heartbeat.interval.ms", &mut config.heartbeat_interval_ms);
     static_config
-        .set("initial.broker.registration.timeout.ms", &mut config.registration_timeout_ms);
+        .read_into("initial.broker.registration.timeout.ms", &mut config.registration_timeout_ms);
     config
 }
 
@@ -143,7 +143,7 @@ async fn catch_up(quorum: &Quorum, config: &LifecycleConfig) -> Result<(), Membe
         let failure = failure.unwrap_or_else(|| "no controller is the leader".to_owned());
         MembershipError::Unreachable { timeout_ms, failure }
     };
-    let reached = until(state, |state| state.high_watermark.is_some());
+    let reached = wait_until(state, |state| state.high_watermark.is_some());
     timeout(registration_timeout, reached).await.map_err(unreachable)?;
     let high_watermark = state.borrow().high_watermark;
     loop {
@@ -161,8 +161,8 @@ async fn catch_up(quorum: &Quorum, config: &LifecycleConfig) -> Result<(), Membe
 }
 
 /// Waits until the watched value satisfies a predicate.
-pub(super) async fn until<T>(value: &watch::Sender<T>, holds: impl FnMut(&T) -> bool) {
-    let _sender_is_borrowed = value.subscribe().wait_for(holds).await.map(drop);
+pub(super) async fn wait_until<T>(value: &watch::Sender<T>, predicate: impl FnMut(&T) -> bool) {
+    let _sender_is_borrowed = value.subscribe().wait_for(predicate).await.map(drop);
 }
 
 impl Member<'_> {
@@ -198,8 +198,8 @@ impl Member<'_> {
                         info!("waiting until the session of the last broker with id {id} expires");
                     }
                     // An error from the controller is more informative than a timeout, so keep it.
-                    let refused = result.err().filter(|it| *it != ErrorCode::RequestTimedOut);
-                    failure = refused.or(failure);
+                    let controller_error = result.err().filter(|it| *it != ErrorCode::RequestTimedOut);
+                    failure = controller_error.or(failure);
                     self.input(|it, now| it.handle_registration_response(request, result, now));
                 }
                 Some(LifecycleEffect::Heartbeat { request, heartbeat }) => {
@@ -244,7 +244,7 @@ impl Member<'_> {
             }
             tokio::select! {
                 () = self.quorum.loaded.notified() => {}
-                () = until(&self.state, |state| *state == BrokerState::ShuttingDown) => {}
+                () = wait_until(&self.state, |state| *state == BrokerState::ShuttingDown) => {}
             }
         }
         Ok(())
@@ -268,14 +268,14 @@ impl Member<'_> {
         };
         let publisher = Arc::clone(&self.quorum.publisher);
         let update = if is_open {
-            blocking(move || {
+            run_blocking(move || {
                 publisher.apply(&update);
                 Ok(update)
             })
             .await?
         } else {
             let (update, identity) = (update.from_empty(), self.quorum.identity.clone());
-            blocking(move || {
+            run_blocking(move || {
                 identity.mark_running()?;
                 publisher.replicas.update(|replication, _| replication.set_broker_epoch(epoch));
                 publisher.open(&update, identity.previous_epoch.is_none()).map(|()| update)
@@ -296,22 +296,22 @@ impl Member<'_> {
     /// Asks to be unfenced once the logs are open and their directories are assigned, and then
     /// calls `serve`. Also sends the background requests to the controller.
     async fn serve(&self, serve: impl FnOnce()) {
-        until(&self.epoch, Option::is_some).await;
+        wait_until(&self.epoch, Option::is_some).await;
         let Some(epoch) = *self.epoch.borrow() else { return };
         let ready = async {
             // Unfencing triggers leader elections and a directory assignment does not, so assign
             // the directories first.
-            until(&self.quorum.assignments, |pending| pending.first().is_none()).await;
+            wait_until(&self.quorum.assignments, |pending| pending.first().is_none()).await;
             self.input(BrokerLifecycle::ready);
-            until(&self.state, |state| *state == BrokerState::Running).await;
-            until(&self.is_unfenced, |is_unfenced| *is_unfenced).await;
+            wait_until(&self.state, |state| *state == BrokerState::Running).await;
+            wait_until(&self.is_unfenced, |is_unfenced| *is_unfenced).await;
             serve();
         };
         tokio::join!(requests::run(self.quorum, epoch), ready);
     }
 
     async fn stop_on_request(&self) {
-        until(self.stop, |stop| *stop > Stop::No).await;
+        wait_until(self.stop, |stop| *stop > Stop::No).await;
         if *self.stop.borrow() == Stop::Controlled && *self.state.borrow() == BrokerState::Running {
             info!("moving leadership to other brokers; another signal stops the broker at once");
             self.quorum
@@ -320,7 +320,7 @@ impl Member<'_> {
                 .update(|replication, _| replication.begin_controlled_shutdown());
             self.input(BrokerLifecycle::shut_down);
             tokio::select! {
-                () = until(self.stop, |stop| *stop == Stop::Now) => {}
+                () = wait_until(self.stop, |stop| *stop == Stop::Now) => {}
                 () = sleep(SHUTDOWN_TIMEOUT) => warn!("the controlled shutdown has timed out"),
             }
         }
@@ -332,15 +332,15 @@ impl Member<'_> {
         let Some(epoch) = *self.epoch.borrow() else { return Ok(()) };
         let publisher = Arc::clone(&self.quorum.publisher);
         let identity = self.quorum.identity.clone();
-        blocking(move || publisher.close()).await?;
+        run_blocking(move || publisher.close()).await?;
         // After a failed write, a successful flush does not prove that the data is durable.
         check_disk()?;
-        blocking(move || identity.mark_clean_shutdown(epoch)).await
+        run_blocking(move || identity.mark_clean_shutdown(epoch)).await
     }
 }
 
 /// Runs file I/O on a blocking thread.
-async fn blocking<T: Send + 'static>(
+async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> Result<T, MembershipError> {
     Ok(spawn_blocking(work).await.map_err(io::Error::other)??)
@@ -356,7 +356,7 @@ mod tests {
     use clap::Parser;
 
     #[tokio::test]
-    async fn catching_up_ends_when_the_log_stops_arriving() {
+    async fn catch_up_times_out_when_no_metadata_arrives() {
         let directory = Directory::new("catching-up").unwrap();
         let line = "broker --controllers 127.0.0.1:1 --cluster-id c --id 7 \
                     --config initial.broker.registration.timeout.ms=10 --data-dir";

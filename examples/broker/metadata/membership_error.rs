@@ -152,7 +152,7 @@ mod tests {
     use kafka_coordination::metadata::record::{EndpointEntry, RegisterBrokerRecord};
 
     #[test]
-    fn fenced_brokers_show_the_listener_if_no_other_is_unfenced() {
+    fn listeners_of_fenced_brokers_are_checked_only_if_all_are_fenced() {
         for (others, is_accepted) in [
             (&[][..], true),
             (&[("PLAINTEXT", true)], true),

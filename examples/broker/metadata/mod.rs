@@ -75,7 +75,7 @@ impl StoredMetadata {
         let ClusterArgs { id, cluster_id, listener, ignored_features, .. } = &args.cluster;
         let mut random = HostRandom::new();
         let (Some(id), Some(cluster_id), Some(root)) = (*id, cluster_id, &args.data_dir) else {
-            let new_id = format!("{:032x}", random.bits());
+            let new_id = format!("{:032x}", random.next_u128());
             let journal = Journal::open(store, &new_id)?;
             let cluster_id = journal.stored().map_or(new_id, |(it, _)| it.cluster_id().to_owned());
             return Ok((Self::Local(Arc::new(journal)), local::node(cluster_id)));

@@ -87,7 +87,7 @@ fn config(args: &ClusterArgs, cluster_id: &str, random: &mut HostRandom) -> Repl
 
 impl Observer<'_> {
     async fn wait(&mut self) -> Result<(), MembershipError> {
-        self.report();
+        self.publish_state();
         let Some(deadline) = self.replica.next_deadline() else {
             return Err(MembershipError::log(format_args!("{:?}", self.replica.fatal())));
         };
@@ -157,7 +157,7 @@ impl Observer<'_> {
     }
 
     async fn send(&mut self, to: &Node, request: &Request) -> Result<Response, MembershipError> {
-        self.report();
+        self.publish_state();
         let address = || format!("{}:{}", to.host, to.port);
         let sent = self.connection.call(to, request, self.replica.config()).await;
         let failure = match &sent {
@@ -188,7 +188,7 @@ impl Observer<'_> {
     }
 
     /// Publishes the replica's view of the quorum. Called before each wait.
-    fn report(&mut self) {
+    fn publish_state(&mut self) {
         self.state.leader = self.replica.leader_node();
         self.state.kraft_version = self.replica.kraft_version().level();
         let is_new =

@@ -58,7 +58,7 @@ impl Publisher {
         let steps = self.replicas.update(|replication, now| replication.apply(update, now));
         let high_watermarks = self.logs.high_watermarks()?;
         let mut verified = Vec::new();
-        for (ReplicaChange { id, topic, .. }, config) in self.opened(update.image(), &steps) {
+        for (ReplicaChange { id, topic, .. }, config) in self.replicas_to_open(update.image(), &steps) {
             let log = self.logs.verify(*id, topic, &config.log, &high_watermarks, is_unclean)?;
             verified.push((*id, log));
         }
@@ -77,7 +77,7 @@ impl Publisher {
     pub(crate) fn apply(&self, update: &ImageUpdate) {
         let steps = self.replicas.update(|replication, now| replication.apply(update, now));
         let (before, mut replicas) = (self.cache.topics(), ReplicaChanges::new());
-        for (ReplicaChange { id, topic, .. }, config) in self.opened(update.image(), &steps) {
+        for (ReplicaChange { id, topic, .. }, config) in self.replicas_to_open(update.image(), &steps) {
             // A replica whose storage has failed is reopened from its files.
             if let Some(failed) = before.partition_by_id(*id) {
                 failed.remove(RemovalReason::StorageFailure);
@@ -115,16 +115,16 @@ impl Publisher {
 
     /// Whether there is memory for a topic to grow by `additional` bytes. Beyond `topic_bytes_max`,
     /// topics may use up to half of the memory for records.
-    pub(super) fn has_room(&self, topics: &Topics, name: &str, more: usize) -> bool {
+    pub(super) fn has_capacity(&self, topics: &Topics, name: &str, additional: usize) -> bool {
         let records = &self.logs.clients.records;
-        let excess = (topics.memory + more).saturating_sub(self.topic_bytes_max);
-        let fits = excess <= records.max() / 2 && excess.min(more) <= records.available();
-        let is_needed = is_internal(name) && topics.by_name(name).is_none() && more < MAX_INTERNAL;
-        fits || more == 0 || is_needed
+        let excess = (topics.memory + additional).saturating_sub(self.topic_bytes_max);
+        let is_within_limit = excess <= records.max() / 2 && excess.min(additional) <= records.available();
+        let is_needed = is_internal(name) && topics.by_name(name).is_none() && additional < MAX_INTERNAL;
+        is_within_limit || additional == 0 || is_needed
     }
 
     /// The replicas that the steps open, each with the configs of its topic.
-    fn opened<'a>(
+    fn replicas_to_open<'a>(
         &'a self,
         image: &'a ClusterImage,
         steps: &'a [MetadataStep],
@@ -258,7 +258,7 @@ impl Publisher {
 
     fn topic_config(&self, image: &ClusterImage, topic: &str) -> Arc<TopicConfig> {
         let overrides = overrides_in(image, ConfigResourceType::TOPIC, topic);
-        Arc::new(TopicConfig::restore(&self.defaults.at(image, self.cache.node.id), overrides))
+        Arc::new(TopicConfig::restore(&self.defaults.with_dynamic_configs(image, self.cache.node.id), overrides))
     }
 
     fn rename_stray_logs(&self, image: &ClusterImage) {
@@ -274,8 +274,8 @@ impl Publisher {
 /// its configs change.
 fn warn_of_ignored_configs(topic: &Topic, before: Option<&Topic>) {
     let ignored = |topic: &Topic| {
-        let is_here = topic.replicas.iter().any(Option::is_some);
-        topic.config.ignored().filter(|_| is_here).collect::<Vec<_>>().join(", ")
+        let has_local_replica = topic.replicas.iter().any(Option::is_some);
+        topic.config.ignored().filter(|_| has_local_replica).collect::<Vec<_>>().join(", ")
     };
     let names = ignored(topic);
     if !names.is_empty() && before.is_none_or(|before| ignored(before) != names) {

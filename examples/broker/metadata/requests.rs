@@ -2,7 +2,7 @@
 //! and blocks of producer ids.
 
 use super::Quorum;
-use super::member::until;
+use super::member::wait_until;
 use crate::console::RateLimitedWarning;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::lifecycle::DirectoryAssignment;
@@ -46,7 +46,7 @@ impl Quorum {
 
 async fn assign_directories(quorum: &Quorum, sender: (i32, i64)) {
     loop {
-        until(&quorum.assignments, |pending| !pending.is_empty()).await;
+        wait_until(&quorum.assignments, |pending| !pending.is_empty()).await;
         let sent: Vec<_> =
             quorum.assignments.borrow().iter().take(MAX_ASSIGNMENTS).copied().collect();
         let mut failed = match quorum.controller.assign_directories(sender, &sent).await {
@@ -74,7 +74,7 @@ async fn assign_directories(quorum: &Quorum, sender: (i32, i64)) {
 
 async fn create_topics(quorum: &Quorum) {
     loop {
-        until(&quorum.missing_topics, |names| !names.is_empty()).await;
+        wait_until(&quorum.missing_topics, |names| !names.is_empty()).await;
         let names = quorum.missing_topics.borrow().clone();
         let request = CreateTopicsRequest::default()
             .with_topics(names.iter().map(|name| creatable(quorum, name)).collect())

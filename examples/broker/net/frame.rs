@@ -13,12 +13,12 @@ const FIRST_ALLOCATION: usize = 32 << 10;
 
 /// A frame that is being received.
 #[derive(Debug)]
-pub(crate) struct Incoming {
+pub(crate) struct IncomingFrame {
     pub(crate) len: usize,
     bytes: BytesMut,
 }
 
-impl Incoming {
+impl IncomingFrame {
     /// Reads the length prefix of the next frame. Returns `None` if the peer has closed the
     /// connection between frames.
     pub(crate) async fn begin(
@@ -36,7 +36,7 @@ impl Incoming {
     }
 
     /// Reads more of the frame. Returns the number of bytes read, which is 0 once it is complete.
-    pub(crate) async fn take(
+    pub(crate) async fn read_more(
         &mut self,
         stream: &mut (impl AsyncRead + Unpin),
     ) -> io::Result<usize> {
@@ -71,7 +71,7 @@ pub(crate) async fn read(
     stream: &mut (impl AsyncRead + Unpin),
     max: usize,
 ) -> io::Result<Option<Bytes>> {
-    let Some(mut frame) = Incoming::begin(stream, max).await? else { return Ok(None) };
-    while frame.take(stream).await? > 0 {}
+    let Some(mut frame) = IncomingFrame::begin(stream, max).await? else { return Ok(None) };
+    while frame.read_more(stream).await? > 0 {}
     Ok(Some(frame.finish()))
 }

@@ -16,22 +16,22 @@ use tokio::time::timeout;
 /// Reservations up to this size have a separate budget, which large reservations cannot use.
 pub(crate) const SMALL: usize = 8 << 10;
 /// How often a waiter retries, and how long a failed reservation keeps the pool under pressure.
-const RENEWAL: Duration = Duration::from_millis(250);
-const PRESSURE: Duration = Duration::from_secs(2);
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+const PRESSURE_DURATION: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
 pub(crate) struct MemoryPool {
     small: Arc<Budget>,
     large: Arc<Budget>,
     queue: Mutex<Queue>,
-    shortage: Notify,
+    reservation_failed: Notify,
 }
 
 #[derive(Debug, Default)]
 struct Queue {
     waiters: BTreeMap<QueueKey, Arc<Notify>>,
     last_id: u64,
-    last_shortage: Option<Instant>,
+    last_failure: Option<Instant>,
 }
 
 /// Reserved bytes of a pool, which are released on drop.
@@ -50,7 +50,7 @@ struct Waiter<'a>(&'a MemoryPool, QueueKey);
 impl MemoryPool {
     pub(crate) fn new(large: usize, small: usize) -> Arc<Self> {
         let [large, small] = [large, small].map(|bytes| Arc::new(Budget::new(bytes)));
-        Arc::new(Self { small, large, queue: Mutex::default(), shortage: Notify::new() })
+        Arc::new(Self { small, large, queue: Mutex::default(), reservation_failed: Notify::new() })
     }
 
     pub(crate) fn available(&self) -> usize {
@@ -66,8 +66,8 @@ impl MemoryPool {
         } else if bytes.min(self.large.max() / 4 * 3) <= self.large.available() {
             &self.large
         } else {
-            queue.last_shortage = Some(Instant::now());
-            self.shortage.notify_waiters();
+            queue.last_failure = Some(Instant::now());
+            self.reservation_failed.notify_waiters();
             return None;
         };
         let mut allocation = Allocation::of(budget);
@@ -98,7 +98,7 @@ impl MemoryPool {
             {
                 return reservation;
             }
-            let _ = timeout(RENEWAL, freed.notified()).await;
+            let _ = timeout(RETRY_INTERVAL, freed.notified()).await;
         }
     }
 
@@ -117,8 +117,8 @@ impl MemoryPool {
     }
 
     /// Completes the next time a reservation fails.
-    pub(crate) async fn shortage(&self) {
-        self.shortage.notified().await;
+    pub(crate) async fn reservation_failed(&self) {
+        self.reservation_failed.notified().await;
     }
 }
 
@@ -136,7 +136,7 @@ impl Reservation {
 
     /// Whether a reservation in the pool has failed recently.
     pub(crate) fn is_under_pressure(&self) -> bool {
-        lock(&self.pool.queue).last_shortage.is_some_and(|at| at.elapsed() < PRESSURE)
+        lock(&self.pool.queue).last_failure.is_some_and(|at| at.elapsed() < PRESSURE_DURATION)
     }
 }
 

@@ -11,7 +11,7 @@ pub(crate) mod server;
 use crate::console::RateLimitedWarning;
 use crate::memory::Limits;
 use bytes::{Buf, Bytes};
-use frame::{Incoming, MAX_REQUEST};
+use frame::{IncomingFrame, MAX_REQUEST};
 use memory_pool::{MemoryPool, Reservation};
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -25,12 +25,12 @@ use tokio::task::yield_now;
 use tokio::time::timeout;
 
 /// How long a connection may be idle (Kafka's `connections.max.idle.ms`).
-const IDLE: Duration = Duration::from_secs(600);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 /// How long a transfer may stall while its memory pool is under pressure.
-const STALL: Duration = Duration::from_secs(2);
-/// Under memory pressure, a transfer older than `GRACE` must average `BYTES_PER_SECOND`.
-const GRACE: Duration = Duration::from_secs(5);
-const BYTES_PER_SECOND: u64 = 64 << 10;
+const STALL_TIMEOUT: Duration = Duration::from_secs(2);
+/// Under memory pressure, a transfer older than `GRACE_PERIOD` must average `MIN_BYTES_PER_SECOND`.
+const GRACE_PERIOD: Duration = Duration::from_secs(5);
+const MIN_BYTES_PER_SECOND: u64 = 64 << 10;
 /// The maximum size of one socket write. After each write, the task yields to other connections.
 const MAX_WRITE: usize = 256 << 10;
 /// How often a stalled transfer is checked.
@@ -39,7 +39,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// The size of a reservation that takes the whole `queries` pool, and so acts as a lock.
 pub(crate) const QUERY_PERMIT: usize = 1 << 20;
 
-static REFUSED: RateLimitedWarning = RateLimitedWarning::new();
+static TOO_LARGE: RateLimitedWarning = RateLimitedWarning::new();
 
 /// The memory of all requests and responses in flight.
 #[derive(Debug)]
@@ -50,7 +50,7 @@ pub(crate) struct Network {
     pub(crate) work: Arc<MemoryPool>,
     pub(crate) responses: Arc<MemoryPool>,
     /// One permit for each request that may decompress concurrently.
-    pub(crate) decoders: Semaphore,
+    pub(crate) decompression_permits: Semaphore,
     /// Has capacity for one [`QUERY_PERMIT`], which is held while building a response whose size
     /// grows with the state of the broker.
     pub(crate) queries: Arc<MemoryPool>,
@@ -62,7 +62,7 @@ struct Transfer {
     reservation: Reservation,
     begun: Instant,
     /// The bytes transferred so far.
-    done: u64,
+    transferred: u64,
 }
 
 impl Network {
@@ -73,7 +73,7 @@ impl Network {
             requests: pool(),
             work: pool(),
             responses: pool(),
-            decoders: Semaphore::new(limits.decoders()),
+            decompression_permits: Semaphore::new(limits.decompression_permits()),
             queries: MemoryPool::new(QUERY_PERMIT, 0),
         }
     }
@@ -85,17 +85,17 @@ impl Network {
 
     /// Reads the next request; `None` when the peer has closed the connection.
     async fn read(&self, stream: &mut TcpStream) -> io::Result<Option<(Bytes, Reservation)>> {
-        let begun = timeout(IDLE, Incoming::begin(stream, MAX_REQUEST)).await??;
+        let begun = timeout(IDLE_TIMEOUT, IncomingFrame::begin(stream, MAX_REQUEST)).await??;
         let Some(mut frame) = begun else { return Ok(None) };
         let (len, max) = (frame.len, self.max_request);
         if len > max {
-            REFUSED.warn(format_args!(
+            TOO_LARGE.warn(format_args!(
                 "a connection is closed: its request has {len} bytes, and --memory-bytes leaves {max}"
             ));
             return Err(io::ErrorKind::InvalidData.into());
         }
         let mut transfer = Transfer::begin(self.requests.reserve(len).await);
-        while transfer.step(frame.take(stream)).await? > 0 {}
+        while transfer.step(frame.read_more(stream)).await? > 0 {}
         Ok(Some((frame.finish(), transfer.reservation)))
     }
 }
@@ -120,17 +120,17 @@ async fn write(
 
 impl Transfer {
     fn begin(reservation: Reservation) -> Self {
-        Self { reservation, begun: Instant::now(), done: 0 }
+        Self { reservation, begun: Instant::now(), transferred: 0 }
     }
 
     /// Waits until some bytes are transferred, and returns the byte count. Fails on a timeout.
     async fn step(&mut self, io: impl Future<Output = io::Result<usize>>) -> io::Result<usize> {
         let mut io = pin!(io);
         let waits_since = Instant::now();
-        while waits_since.elapsed() < IDLE && !self.should_close(waits_since.elapsed()) {
+        while waits_since.elapsed() < IDLE_TIMEOUT && !self.should_close(waits_since.elapsed()) {
             if let Ok(moved) = timeout(CHECK_INTERVAL, &mut io).await {
                 let moved = moved?;
-                self.done += moved as u64;
+                self.transferred += moved as u64;
                 return Ok(moved);
             }
         }
@@ -140,8 +140,8 @@ impl Transfer {
     /// Whether the peer is stalled or slow while other connections need the memory.
     fn should_close(&self, stalled: Duration) -> bool {
         let age = self.begun.elapsed();
-        let is_slow = age > GRACE && self.done < age.as_secs() * BYTES_PER_SECOND;
-        (stalled >= STALL || is_slow) && self.reservation.is_under_pressure()
+        let is_slow = age > GRACE_PERIOD && self.transferred < age.as_secs() * MIN_BYTES_PER_SECOND;
+        (stalled >= STALL_TIMEOUT || is_slow) && self.reservation.is_under_pressure()
     }
 }
 
@@ -207,15 +207,15 @@ mod tests {
     #[test]
     fn slow_peers_lose_their_connection_only_under_pressure() {
         let pool = MemoryPool::new(1_000_000, 0);
-        let transfer = |age: Duration, done: u64| {
+        let transfer = |age: Duration, transferred: u64| {
             let begun = Instant::now().checked_sub(age).unwrap();
-            Transfer { reservation: pool.try_reserve(200_000).unwrap(), begun, done }
+            Transfer { reservation: pool.try_reserve(200_000).unwrap(), begun, transferred }
         };
         let (slow, new) = (transfer(60 * SECOND, 10), transfer(SECOND, 0));
-        let steady = transfer(60 * SECOND, 61 * BYTES_PER_SECOND);
-        assert!(!slow.should_close(STALL), "no connection needs the memory");
+        let steady = transfer(60 * SECOND, 61 * MIN_BYTES_PER_SECOND);
+        assert!(!slow.should_close(STALL_TIMEOUT), "no connection needs the memory");
         assert!(pool.try_reserve(500_000).is_none());
-        assert!(slow.should_close(Duration::ZERO) && steady.should_close(STALL));
+        assert!(slow.should_close(Duration::ZERO) && steady.should_close(STALL_TIMEOUT));
         assert!(!new.should_close(SECOND) && !steady.should_close(SECOND));
     }
 

@@ -19,7 +19,7 @@ use tokio::time::sleep;
 /// How often a connection with unread requests is checked for a disconnect while a fetch waits.
 const DISCONNECT_CHECK: Duration = Duration::from_secs(1);
 
-static REFUSED: RateLimitedWarning = RateLimitedWarning::new();
+static ACCEPT_FAILED: RateLimitedWarning = RateLimitedWarning::new();
 
 /// The client at the other end of a connection.
 #[derive(Debug)]
@@ -27,7 +27,7 @@ pub(crate) struct Peer {
     /// The local address of the connection, at which the client is known to reach the broker.
     pub(crate) local_address: SocketAddr,
     /// The client's address.
-    pub(crate) from: SocketAddr,
+    pub(crate) remote_address: SocketAddr,
     /// The counters for the client software name and version in the `ApiVersions` request.
     pub(crate) client: Arc<Client>,
     /// The memory for the response to the current request.
@@ -86,7 +86,7 @@ impl<H: Handler> Server<H> {
             let (stream, client) = match listener.accept().await {
                 Ok(accepted) => accepted,
                 Err(error) => {
-                    REFUSED.warn(format_args!("no connection is accepted: {error}"));
+                    ACCEPT_FAILED.warn(format_args!("no connection is accepted: {error}"));
                     sleep(Duration::from_millis(100)).await;
                     continue;
                 }
@@ -111,7 +111,7 @@ impl<H: Handler> Server<H> {
         stream.set_nodelay(true)?;
         let mut peer = Peer {
             local_address: stream.local_addr()?,
-            from: stream.peer_addr()?,
+            remote_address: stream.peer_addr()?,
             client: self.stats.client("", ""),
             response: None,
             work: None,

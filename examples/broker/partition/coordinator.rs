@@ -31,7 +31,7 @@ impl Partition {
         priority: Priority,
         mut poll: impl FnMut(&mut PartitionLog, Store<'_>) -> Option<T>,
     ) -> Option<T> {
-        let mut log = self.log_with_room(Some(priority));
+        let mut log = self.log_with_capacity(Some(priority));
         self.replicas.sync(self.id, &mut log.state);
         loop {
             let end_offset = log.state.end_offset();
@@ -46,7 +46,7 @@ impl Partition {
 
     /// Locks the log. If it is a full log of an internal topic, first tries to free space by
     /// compaction. `write` is the priority of the write that needs the space.
-    pub(super) fn log_with_room(&self, write: Option<Priority>) -> MutexGuard<'_, Log> {
+    pub(super) fn log_with_capacity(&self, write: Option<Priority>) -> MutexGuard<'_, Log> {
         let log = self.log();
         if !is_internal(&self.topic) || log.has_capacity(HEADROOM) {
             return log;
@@ -86,8 +86,8 @@ impl Partition {
             for mut rest in slice.pieces.iter().map(|piece| &piece[..]) {
                 while !rest.is_empty() {
                     let (batch, after) = RecordBatch::read_first(rest).map_err(invalid)?;
-                    let damaged = |error| self.log().damaged_at(batch.header().base_offset, error);
-                    each(&batch, &mut decompress).map_err(damaged)?;
+                    let corrupt = |error| self.log().damaged_at(batch.header().base_offset, error);
+                    each(&batch, &mut decompress).map_err(corrupt)?;
                     rest = after;
                 }
             }

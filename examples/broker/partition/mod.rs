@@ -55,7 +55,7 @@ pub(crate) struct Partition {
 
 /// The result of an append to the leader's log.
 #[derive(Debug)]
-pub(crate) struct Written {
+pub(crate) struct AppendResult {
     pub(crate) appended: Appended,
     pub(crate) log_start_offset: i64,
     pub(crate) commit: Commit,
@@ -116,10 +116,10 @@ impl Partition {
     }
 
     /// Calls `call` with the log's current state. `call` must not append.
-    pub(crate) fn with_log<T>(&self, act: impl FnOnce(&mut PartitionLog) -> T) -> T {
+    pub(crate) fn with_log<T>(&self, call: impl FnOnce(&mut PartitionLog) -> T) -> T {
         let mut log = self.log();
         self.replicas.sync(self.id, &mut log.state);
-        log.write(Priority::Normal, self.replicas.timestamp(), |state, _| act(state))
+        log.write(Priority::Normal, self.replicas.timestamp(), |state, _| call(state))
     }
 
     /// Appends a produced batch. With `timeout_ms` the write waits for replication (`acks=all`).
@@ -129,7 +129,7 @@ impl Partition {
         batch: &ValidBatch<'_>,
         admitted: Option<Admitted>,
         timeout_ms: Option<i32>,
-    ) -> Result<Written, LogError> {
+    ) -> Result<AppendResult, LogError> {
         self.write(timeout_ms, |state, now, store| state.append(batch, admitted, now, store))
     }
 
@@ -144,7 +144,7 @@ impl Partition {
         &self,
         timeout_ms: Option<i32>,
         append: impl FnOnce(&mut PartitionLog, Timestamp, Store<'_>) -> Result<Appended, LogError>,
-    ) -> Result<Written, LogError> {
+    ) -> Result<AppendResult, LogError> {
         let (mut log, now) = (self.log(), self.replicas.timestamp());
         let pending = self.replicas.begin_append(&log.state, timeout_ms);
         let pending = pending.map_err(|code| LogError::Storage { code })?;
@@ -152,7 +152,7 @@ impl Partition {
             log.write(Priority::Normal, now, |state, store| append(state, now, store))?;
         let commit = self.replicas.appended(pending, &mut log.state, &appended);
         self.enforce_retention_bytes(&mut log);
-        Ok(Written { appended, log_start_offset: log.state.start_offset(), commit })
+        Ok(AppendResult { appended, log_start_offset: log.state.start_offset(), commit })
     }
 
     /// Serves one partition of a consumer's or a follower's fetch, with at most `max_bytes`. With

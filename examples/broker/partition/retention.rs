@@ -59,7 +59,7 @@ impl Partition {
 
     /// Compacts the log, if it is due.
     pub(crate) fn compact(&self) -> io::Result<()> {
-        drop(self.log_with_room(None));
+        drop(self.log_with_capacity(None));
         drop(self.synced_log());
         let _compacting = lock(&self.compacting);
         compact(&self.log, self.replicas.timestamp()).map(drop)

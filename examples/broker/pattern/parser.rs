@@ -155,7 +155,7 @@ impl<'a> Parser<'a> {
             let quoted = self.until(r"\E").unwrap_or_else(|| std::mem::take(&mut self.rest));
             for literal in quoted.chars().map(u32::from) {
                 parts
-                    .push(Hir::class(Class::Unicode(self.finish(range(literal, literal), false)?)));
+                    .push(Hir::class(Class::Unicode(self.finish_class(range(literal, literal), false)?)));
             }
         } else {
             parts.push(Hir::class(Class::Unicode(self.class()?)));
@@ -207,12 +207,12 @@ impl<'a> Parser<'a> {
             let newline = range('\n'.into(), '\n'.into());
             let excluded =
                 if self.flags.dot_matches_newline { ClassUnicode::empty() } else { newline };
-            self.finish(excluded, true)
+            self.finish_class(excluded, true)
         } else if self.is_at_named_class() {
             self.named_class()
         } else {
             let literal = self.character()?;
-            self.finish(range(literal, literal), false)
+            self.finish_class(range(literal, literal), false)
         }
     }
 
@@ -223,7 +223,7 @@ impl<'a> Parser<'a> {
         // A `]` that comes first is a literal.
         loop {
             all.union(&self.bracketed_item()?);
-            self.spend(all.ranges().len())?;
+            self.add_work(all.ranges().len())?;
             if self.eat("]") {
                 return Some(self.negated_if(all, is_negated));
             }
@@ -234,7 +234,7 @@ impl<'a> Parser<'a> {
         if self.rest.starts_with("[:") && self.rest.contains(":]") {
             let name = self.until(":]")?.strip_prefix("[:")?;
             let (name, is_negated) = without_caret(name);
-            return self.finish(posix(name)?, is_negated);
+            return self.finish_class(posix(name)?, is_negated);
         }
         if self.is_at_named_class() {
             return self.named_class();
@@ -242,7 +242,7 @@ impl<'a> Parser<'a> {
         let first = self.character()?;
         let is_range = !self.rest.starts_with("-]") && self.eat("-");
         let last = if is_range { self.character()? } else { first };
-        self.finish((first <= last).then(|| range(first, last))?, false)
+        self.finish_class((first <= last).then(|| range(first, last))?, false)
     }
 
     fn is_at_named_class(&self) -> bool {
@@ -256,12 +256,12 @@ impl<'a> Parser<'a> {
         let letter = self.next()?;
         let is_negated = letter.is_ascii_uppercase();
         if let Some(class) = perl(letter.to_ascii_lowercase()) {
-            return self.finish(class, is_negated);
+            return self.finish_class(class, is_negated);
         }
         let name =
             if self.eat("{") { self.until("}")?.to_owned() } else { self.next()?.to_string() };
         let (name, has_caret) = without_caret(&name);
-        self.finish(unicode(name)?, is_negated != has_caret)
+        self.finish_class(unicode(name)?, is_negated != has_caret)
     }
 
     /// Parses a code point, plain or escaped.
@@ -298,11 +298,11 @@ impl<'a> Parser<'a> {
 
     /// Restricts a class to the alphabet, case-folds it if the flag `i` is set, and then negates it
     /// if `is_negated`.
-    fn finish(&mut self, mut class: ClassUnicode, is_negated: bool) -> Option<ClassUnicode> {
-        self.spend(class.ranges().len())?;
+    fn finish_class(&mut self, mut class: ClassUnicode, is_negated: bool) -> Option<ClassUnicode> {
+        self.add_work(class.ranges().len())?;
         class.intersect(&self.alphabet);
         if self.flags.ignore_case {
-            self.spend(class.iter().map(ClassUnicodeRange::len).sum())?;
+            self.add_work(class.iter().map(ClassUnicodeRange::len).sum())?;
             class.case_fold_simple();
         }
         Some(self.negated_if(class, is_negated))
@@ -316,7 +316,7 @@ impl<'a> Parser<'a> {
         class
     }
 
-    fn spend(&mut self, work: usize) -> Option<()> {
+    fn add_work(&mut self, work: usize) -> Option<()> {
         self.work += work;
         (self.work <= MAX_WORK).then_some(())
     }

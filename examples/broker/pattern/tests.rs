@@ -8,16 +8,16 @@ const RE2J: &str = include_str!("re2j.txt");
 #[test]
 fn expressions_are_valid_and_match_as_in_re2j() {
     let mut lines = RE2J.lines();
-    let subjects: Vec<_> = lines.next().unwrap().split(' ').collect();
+    let inputs: Vec<_> = lines.next().unwrap().split(' ').collect();
     let mut differences = Vec::new();
-    for (verdict, regex) in lines.map(|line| line.split_once(' ').unwrap()) {
+    for (expected, regex) in lines.map(|line| line.split_once(' ').unwrap()) {
         for alphabet in [Alphabet::Ascii, Alphabet::Unicode] {
-            let agrees = Pattern::new(regex, alphabet).map_or(verdict == "invalid", |pattern| {
-                let mut cases = subjects.iter().zip(verdict.chars());
-                verdict != "invalid"
-                    && cases.all(|(subject, matches)| {
-                        let is_possible = alphabet == Alphabet::Unicode || subject.is_ascii();
-                        !is_possible || pattern.matches(subject) == (matches == '1')
+            let agrees = Pattern::new(regex, alphabet).map_or(expected == "invalid", |pattern| {
+                let mut cases = inputs.iter().zip(expected.chars());
+                expected != "invalid"
+                    && cases.all(|(input, matches)| {
+                        let is_possible = alphabet == Alphabet::Unicode || input.is_ascii();
+                        !is_possible || pattern.matches(input) == (matches == '1')
                     })
             });
             if !agrees {
@@ -25,9 +25,9 @@ fn expressions_are_valid_and_match_as_in_re2j() {
             }
         }
         let prefix = literal_prefix(regex);
-        for (subject, matches) in subjects.iter().zip(verdict.chars()) {
-            let is_matched_name = matches == '1' && subject.is_ascii();
-            assert!(!is_matched_name || subject.as_bytes().starts_with(&prefix), "{regex}");
+        for (input, matches) in inputs.iter().zip(expected.chars()) {
+            let is_matched_name = matches == '1' && input.is_ascii();
+            assert!(!is_matched_name || input.as_bytes().starts_with(&prefix), "{regex}");
         }
     }
     assert_eq!(differences, []);

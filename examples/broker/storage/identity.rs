@@ -11,19 +11,19 @@ use std::path::{Path, PathBuf};
 
 /// Checks that a data directory is new, or was written in the same mode (single node or cluster).
 /// Changes nothing.
-pub(crate) fn check_mode(root: &Path, is_member: bool) -> io::Result<()> {
+pub(crate) fn check_mode(root: &Path, is_clustered: bool) -> io::Result<()> {
     let names = disk::names(root)?;
     let has = |name: &str| names.iter().any(|it| it == name);
     let is_kafka_partition = |name: &String| root.join(name).join("partition.metadata").exists();
     let reason = if has("__cluster_metadata-0") || names.iter().any(is_kafka_partition) {
         "it belongs to Apache Kafka, whose files this broker does not open. Choose an empty \
          --data-dir, and move partitions with kafka-reassign-partitions.sh"
-    } else if !is_member && has(MetaProperties::FILE) {
+    } else if !is_clustered && has(MetaProperties::FILE) {
         "it belongs to a member of a cluster. Pass --controllers, --cluster-id and --id, or choose \
          another --data-dir"
-    } else if is_member && has("metadata.journal") {
+    } else if is_clustered && has("metadata.journal") {
         "it belongs to a single node. Start without --controllers, or choose an empty --data-dir"
-    } else if is_member && has("topics") && !has(MetaProperties::FILE) {
+    } else if is_clustered && has("topics") && !has(MetaProperties::FILE) {
         "it has logs, but no meta.properties that names their cluster. Restore that file, or choose \
          an empty --data-dir"
     } else {

@@ -76,7 +76,7 @@ pub(in crate::api) fn reject_invalid(request: RequestKind) -> Option<ResponseKin
                 let mut set = resource.configs.iter().filter(|it| it.config_operation == SET);
                 set.find_map(|it| check(resource.resource_type, &it.name, it.value.as_deref()))
             })?;
-            let refused = request.resources.into_iter().map(|resource| {
+            let responses = request.resources.into_iter().map(|resource| {
                 incremental_alter_configs_response::AlterConfigsResourceResponse::default()
                     .with_resource_type(resource.resource_type)
                     .with_resource_name(resource.resource_name)
@@ -84,7 +84,7 @@ pub(in crate::api) fn reject_invalid(request: RequestKind) -> Option<ResponseKin
                     .with_error_message(Some(reason.clone()))
             });
             Some(
-                IncrementalAlterConfigsResponse::default().with_responses(refused.collect()).into(),
+                IncrementalAlterConfigsResponse::default().with_responses(responses.collect()).into(),
             )
         }
         RequestKind::AlterConfigs(request) => {
@@ -92,14 +92,14 @@ pub(in crate::api) fn reject_invalid(request: RequestKind) -> Option<ResponseKin
                 let mut set = resource.configs.iter();
                 set.find_map(|it| check(resource.resource_type, &it.name, it.value.as_deref()))
             })?;
-            let refused = request.resources.into_iter().map(|resource| {
+            let responses = request.resources.into_iter().map(|resource| {
                 alter_configs_response::AlterConfigsResourceResponse::default()
                     .with_resource_type(resource.resource_type)
                     .with_resource_name(resource.resource_name)
                     .with_error_code(code)
                     .with_error_message(Some(reason.clone()))
             });
-            Some(AlterConfigsResponse::default().with_responses(refused.collect()).into())
+            Some(AlterConfigsResponse::default().with_responses(responses.collect()).into())
         }
         _ => None,
     }

@@ -26,7 +26,7 @@ struct DescribeOptions {
 pub(in crate::api) fn handle(
     cache: &MetadataCache,
     defaults: &Defaults,
-    is_member: bool,
+    is_clustered: bool,
     request: DescribeConfigsRequest,
 ) -> DescribeConfigsResponse {
     let options = DescribeOptions {
@@ -39,7 +39,7 @@ pub(in crate::api) fn handle(
         seen.insert((resource.resource_type, resource.resource_name.clone()))
     };
     let results = request.resources.into_iter().filter(is_new).map(|resource| {
-        let described = describe(cache, defaults, is_member, &resource, options);
+        let described = describe(cache, defaults, is_clustered, &resource, options);
         let result = DescribeConfigsResult::default()
             .with_resource_type(resource.resource_type)
             .with_resource_name(resource.resource_name);
@@ -56,12 +56,12 @@ pub(in crate::api) fn handle(
 fn describe(
     cache: &MetadataCache,
     defaults: &Defaults,
-    is_member: bool,
+    is_clustered: bool,
     resource: &DescribeConfigsResource,
     options: DescribeOptions,
 ) -> Result<Vec<DescribeConfigsResourceResult>, ApiError> {
     let (name, topics) = (&*resource.resource_name, cache.topics());
-    let defaults = &defaults.at(topics.image(), cache.node.id);
+    let defaults = &defaults.with_dynamic_configs(topics.image(), cache.node.id);
     let mut configs = match resource.resource_type {
         TOPIC => topic_configs(&topics, defaults, name, options)?,
         GROUP if name.is_empty() => {
@@ -73,7 +73,7 @@ fn describe(
         }
         BROKER => {
             check_broker(cache.node.id, name)?;
-            let mut configs = broker_configs(defaults, is_member, options);
+            let mut configs = broker_configs(defaults, is_clustered, options);
             let source =
                 if name.is_empty() { Source::DynamicDefault } else { Source::DynamicBroker };
             if name.is_empty() {
@@ -133,14 +133,14 @@ fn resource_configs(
 /// Describes the broker configs that supply the defaults of topic and group configs.
 fn broker_configs(
     defaults: &Defaults,
-    is_member: bool,
+    is_clustered: bool,
     options: DescribeOptions,
 ) -> Vec<DescribeConfigsResourceResult> {
     let config = |definition: &'static Definition| {
         let (value, source) = defaults.value(definition);
         let synonyms = broker_synonyms(defaults, definition).filter(|_| options.has_synonyms);
         let config = config(definition, definition.broker_synonym?, value, source, options);
-        Some(config.with_read_only(!is_member).with_synonyms(synonyms.collect()))
+        Some(config.with_read_only(!is_clustered).with_synonyms(synonyms.collect()))
     };
     DEFINITIONS.iter().chain(group::DEFINITIONS).filter_map(config).collect()
 }
@@ -199,9 +199,9 @@ fn broker_synonyms(
     // value.
     let is_set = defaults.overrides(definition).next().is_some();
     let is_listed = |(other, _): &(&str, &str)| is_set || name.is_none_or(|name| name == *other);
-    let inherited = definition.inherited.filter(is_listed);
-    let inherited = inherited.map(|(name, value)| synonym(name, value.to_owned(), Source::Default));
-    overrides.chain(inherited)
+    let default_synonym = definition.default_synonym.filter(is_listed);
+    let default_synonym = default_synonym.map(|(name, value)| synonym(name, value.to_owned(), Source::Default));
+    overrides.chain(default_synonym)
 }
 
 fn synonym(name: &'static str, value: String, source: Source) -> DescribeConfigsSynonym {

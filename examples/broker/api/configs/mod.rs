@@ -13,7 +13,7 @@ pub(super) const fn source_id(source: Source) -> i8 {
         Source::Topic => 1,
         Source::DynamicBroker => 2,
         Source::DynamicDefault => 3,
-        Source::Broker => 4,
+        Source::StaticBroker => 4,
         Source::Default => 5,
         Source::Group => 8,
     }

@@ -105,7 +105,7 @@ fn altered_topic_config(
     resource: &Alteration,
     overrides: &ConfigOverrides,
 ) -> Result<TopicConfig, ApiError> {
-    let overrides = changed(local, DEFINITIONS, resource, overrides)?;
+    let overrides = apply_changes(local, DEFINITIONS, resource, overrides)?;
     TopicConfig::new(local.defaults(), overrides)
         .map_err(|reason| ApiError::of(ErrorCode::InvalidConfig, &reason))
 }
@@ -116,13 +116,13 @@ fn altered_group_configs(
     resource: &Alteration,
     overrides: &ConfigOverrides,
 ) -> Result<ConfigOverrides, ApiError> {
-    let overrides = changed(local, group::DEFINITIONS, resource, overrides)?;
+    let overrides = apply_changes(local, group::DEFINITIONS, resource, overrides)?;
     let validated = group::validate(local.defaults(), &overrides);
     validated.map(|()| overrides).map_err(|reason| ApiError::of(ErrorCode::InvalidConfig, &reason))
 }
 
 /// Returns the overrides with the changes applied, without validating the values.
-fn changed(
+fn apply_changes(
     local: &LocalController,
     definitions: &'static [Definition],
     resource: &Alteration,

@@ -118,9 +118,9 @@ impl LocalController {
         let topics = self.topics();
         let (id, topic) = decide(&topics)?;
         let before = topics.by_id(id).map(|topic| &**topic);
-        let more = topic_memory(topic.partitions, &topic.configs)
+        let additional = topic_memory(topic.partitions, &topic.configs)
             .saturating_sub(before.map_or(0, Topic::memory));
-        if !self.publisher.has_room(&topics, &topic.name, more) {
+        if !self.publisher.has_capacity(&topics, &topic.name, additional) {
             return Err(ErrorCode::PolicyViolation.into());
         }
         self.journal.write(|journal, _| journal.put_topic(id, topic.clone()))?;
@@ -147,7 +147,7 @@ impl LocalController {
         partitions: i32,
         configs: ConfigOverrides,
     ) -> Result<TopicId, ErrorCode> {
-        let id = TopicId::from_u128(HostRandom::new().bits());
+        let id = TopicId::from_u128(HostRandom::new().next_u128());
         self.create_topic_as(id, name, partitions, configs).map(|()| id)
     }
 
@@ -206,7 +206,7 @@ impl LocalController {
 
     /// Bumps the partition epochs of a topic, as an ISR change would.
     #[cfg(test)]
-    pub(crate) fn touch_topic(&self, topic_id: TopicId) -> Result<(), ErrorCode> {
+    pub(crate) fn bump_partition_epochs(&self, topic_id: TopicId) -> Result<(), ErrorCode> {
         use kafka_coordination::metadata::record::PartitionChangeRecord;
 
         let mut state = lock(&self.state);

@@ -36,16 +36,16 @@ pub(crate) fn create(
     let topic_config =
         topic_config.map_err(|reason| ApiError::of(ErrorCode::InvalidConfig, &reason))?;
     let partitions = partitions(local, requested)?;
-    let refused = |error| match error {
+    let to_api_error = |error| match error {
         // Another client has created the topic concurrently.
         ErrorCode::TopicAlreadyExists => exists(),
         other => ApiError::of(other, &other.name()),
     };
     let id = if validate_only {
-        local.topics().check_new(name, partitions).map_err(refused)?;
+        local.topics().check_new(name, partitions).map_err(to_api_error)?;
         TopicId::ZERO
     } else {
-        local.create_topic_with(name, partitions, overrides).map_err(refused)?
+        local.create_topic_with(name, partitions, overrides).map_err(to_api_error)?
     };
     Ok((id, partitions, topic_config))
 }
@@ -67,7 +67,7 @@ fn config_overrides(requested: &CreatableTopic) -> Result<ConfigOverrides, ApiEr
 
 fn partitions(local: &LocalController, requested: &CreatableTopic) -> Result<i32, ApiError> {
     if !requested.assignments.is_empty() {
-        return assigned(requested);
+        return validate_assignment(requested);
     }
     let reject = |code, message| Err(ApiError::new(code, message));
     match requested.replication_factor {
@@ -99,7 +99,7 @@ fn partitions(local: &LocalController, requested: &CreatableTopic) -> Result<i32
 
 /// Validates a manual replica assignment, and returns its partition count. The assignment must
 /// place partitions 0, 1, … on this broker.
-fn assigned(requested: &CreatableTopic) -> Result<i32, ApiError> {
+fn validate_assignment(requested: &CreatableTopic) -> Result<i32, ApiError> {
     let reject = |code, message| Err(ApiError::new(code, message));
     if requested.replication_factor != -1 {
         let message = "A manual partition assignment was specified, but replication factor was not set to -1.";
@@ -131,10 +131,10 @@ pub(crate) fn grow(
     requested: &CreatePartitionsTopic,
     validate_only: bool,
 ) -> Result<(), ApiError> {
-    let refused = |code: ErrorCode| ApiError::of(code, &code.name());
+    let to_api_error = |code: ErrorCode| ApiError::of(code, &code.name());
     let topics = local.topics();
     let topic = topics.by_name(&requested.name);
-    let topic = topic.ok_or_else(|| refused(ErrorCode::UnknownTopicOrPartition))?;
+    let topic = topic.ok_or_else(|| to_api_error(ErrorCode::UnknownTopicOrPartition))?;
     let (name, before, count) = (&topic.name, topic.partition_count(), requested.count);
     match usize::try_from(count) {
         Ok(count) if count > before => {}
@@ -149,7 +149,7 @@ pub(crate) fn grow(
             return Err(ApiError::of(ErrorCode::InvalidPartitions, &message));
         }
     }
-    let more = topics.check_growth(topic, count).map_err(refused)? - before;
+    let more = topics.check_growth(topic, count).map_err(to_api_error)? - before;
     if let Some(assignments) = &requested.assignments {
         let assigned = assignments.len();
         if assigned != more {
@@ -166,5 +166,5 @@ pub(crate) fn grow(
     if validate_only {
         return Ok(());
     }
-    local.grow_topic(&requested.name, count).map_err(refused)
+    local.grow_topic(&requested.name, count).map_err(to_api_error)
 }

@@ -116,7 +116,7 @@ async fn topic_changes(
         (before.epochs, before.comparisons),
         "a topic without subscribers triggers no metadata comparison",
     );
-    test_broker.broker.source.local().unwrap().touch_topic(topic.id).map_err(ErrorCode::name)?;
+    test_broker.broker.source.local().unwrap().bump_partition_epochs(topic.id).map_err(ErrorCode::name)?;
     heartbeat(&mut members).await?;
     let now = counts();
     checks.equal(

@@ -82,7 +82,7 @@ async fn a_transaction_spans_two_brokers_and_a_failover_of_its_coordinators() {
         cluster.commit(&topic_records(&STATE, &[1, 0], &[]));
         for (node, first) in cluster.nodes.iter_mut().zip([0, 1_000]) {
             let block = ProducerIdBlock::new(first, ProducerIdBlock::LENGTH).ok();
-            node.quorum().producer_ids.allocated(block);
+            node.quorum().producer_ids.handle_allocation_response(block);
             node.start_fetching();
         }
         let addresses = [0, 1].map(|id| cluster.nodes[id].address);
@@ -129,9 +129,9 @@ async fn a_produce_that_waits_for_its_coordinator_holds_no_decoder_permit() {
     let topic = cluster.create(&[1], &[("compression.type", "gzip")]);
     cluster.commit(&topic_records(&STATE, &[1], &[]));
     let broker = std::sync::Arc::clone(&cluster.nodes[1].broker);
-    assert_eq!(broker.limits.decoders(), 1);
+    assert_eq!(broker.limits.decompression_permits(), 1);
     let block = ProducerIdBlock::new(0, ProducerIdBlock::LENGTH).ok();
-    cluster.nodes[1].quorum().producer_ids.allocated(block);
+    cluster.nodes[1].quorum().producer_ids.handle_allocation_response(block);
     let producer = TransactionalProducer::init(cluster.nodes[1].address, "t", MINUTE_MS).await.unwrap();
     let mut producer = producer.with_transaction_v2();
 
@@ -141,7 +141,7 @@ async fn a_produce_that_waits_for_its_coordinator_holds_no_decoder_permit() {
         let topics = broker.topics();
         let state = topics.partition(TRANSACTION_STATE_TOPIC, 0).unwrap();
         until("the wait", || state.with_log(|log| log.end_offset() > log.high_watermark())).await;
-        assert_eq!(broker.network.decoders.available_permits(), 1);
+        assert_eq!(broker.network.decompression_permits.available_permits(), 1);
         let mut client = cluster.nodes[1].client().await;
         assert_eq!(send(&mut client, &topic, record(), None).await, (0, 0));
         cluster.nodes[0].start_fetching();

@@ -68,27 +68,27 @@ pub(super) trait Coordinator: Debug + Send + Sized + 'static {
     /// Converts a response output into its reply. Any other output is returned as `Err`.
     fn into_reply(output: Output<Self>) -> Result<(RequestId, Reply), Output<Self>>;
 
-    /// Executes the outputs that are not responses, without the lock. [Reports](Hosted::poll_after)
-    /// their results to the shard, and returns the new outputs that this produces.
-    fn execute(hosted: &Arc<Hosted<Self>>, outputs: Vec<Output<Self>>) -> Vec<Output<Self>>;
+    /// Executes the outputs that are not responses, without the lock.
+    /// [Reports](CoordinatorContext::poll_after) their results to the shard, and returns the new
+    /// outputs that this produces.
+    fn execute(context: &Arc<CoordinatorContext<Self>>, outputs: Vec<Output<Self>>) -> Vec<Output<Self>>;
 }
 
-/// All group coordinators, or all transaction coordinators, of this broker. Kafka:
-/// `CoordinatorRuntime`.
+/// All group coordinators, or all transaction coordinators, of this broker.
 #[derive(Debug)]
-pub(super) struct Host<C: Coordinator> {
+pub(super) struct CoordinatorRuntime<C: Coordinator> {
     pub(super) shared: Arc<C::Shared>,
     clock: SystemClock,
     spawner: Spawner,
-    coordinators: Mutex<Coordinators<Arc<Hosted<C>>>>,
+    coordinators: Mutex<Coordinators<Arc<CoordinatorContext<C>>>>,
 }
 
-/// The coordinator of one partition in one leader epoch. Kafka: `CoordinatorContext`.
+/// The coordinator of one partition in one leader epoch.
 #[derive(Debug)]
-pub(super) struct Hosted<C: Coordinator> {
+pub(super) struct CoordinatorContext<C: Coordinator> {
     pub(super) shared: Arc<C::Shared>,
     pub(super) clock: SystemClock,
-    host: Weak<Host<C>>,
+    runtime: Weak<CoordinatorRuntime<C>>,
     index: u32,
     epoch: i32,
     partition: Arc<Partition>,
@@ -108,7 +108,7 @@ struct State<C> {
     wakes_at: Option<Monotonic>,
 }
 
-impl<C: Coordinator> Host<C> {
+impl<C: Coordinator> CoordinatorRuntime<C> {
     pub(super) fn new(shared: C::Shared, clock: SystemClock, spawner: Spawner) -> Arc<Self> {
         // Each call specifies its partition, so the partition count is not needed here.
         let coordinators = Mutex::new(Coordinators::new(0));
@@ -128,46 +128,46 @@ impl<C: Coordinator> Host<C> {
             waiting: HashMap::new(),
             wakes_at: None,
         };
-        let hosted = Arc::new(Hosted {
+        let context = Arc::new(CoordinatorContext {
             shared: Arc::clone(&self.shared),
             clock: self.clock,
-            host: Arc::downgrade(self),
+            runtime: Arc::downgrade(self),
             index,
             epoch,
             partition: Arc::clone(partition),
             state: Mutex::new(Some(state)),
             wakeup: Notify::new(),
         });
-        let previous = lock(&self.coordinators).elected(index, epoch, Arc::clone(&hosted));
+        let previous = lock(&self.coordinators).elected(index, epoch, Arc::clone(&context));
         if let Some(previous) = previous {
             previous.close();
         }
         if is_empty {
             // There is nothing to replay, so the request that created the topic can be served
             // immediately.
-            hosted.finish_load();
+            context.finish_load();
         }
-        self.spawner.spawn(hosted.run());
+        self.spawner.spawn(context.run());
     }
 
     pub(super) fn resign(&self, index: u32, epoch: Option<i32>) {
         let resigned = lock(&self.coordinators).resigned(index, epoch);
-        if let Some(hosted) = resigned {
-            hosted.close();
+        if let Some(context) = resigned {
+            context.close();
         }
     }
 
     /// Loads the coordinators on this thread, before their tasks run.
     pub(super) fn load_all(&self) -> io::Result<()> {
-        self.all().iter().filter(|hosted| hosted.needs_load()).try_for_each(Hosted::load)
+        self.all().iter().filter(|context| context.needs_load()).try_for_each(CoordinatorContext::load)
     }
 
     /// All coordinators, including those that are loading.
-    pub(super) fn all(&self) -> Vec<Arc<Hosted<C>>> {
-        lock(&self.coordinators).all().map(|hosted| Arc::clone(hosted)).collect()
+    pub(super) fn all(&self) -> Vec<Arc<CoordinatorContext<C>>> {
+        lock(&self.coordinators).all().map(|context| Arc::clone(context)).collect()
     }
 
-    pub(super) fn get(&self, index: u32) -> Result<Arc<Hosted<C>>, ErrorCode> {
+    pub(super) fn get(&self, index: u32) -> Result<Arc<CoordinatorContext<C>>, ErrorCode> {
         lock(&self.coordinators).get(index).map(|it| Arc::clone(it)).map_err(|error| error.code())
     }
 
@@ -177,37 +177,37 @@ impl<C: Coordinator> Host<C> {
         call: ShardCall<C::Shard>,
         priority: Priority,
     ) -> Result<Receiver<Reply>, ErrorCode> {
-        let hosted = self.get(call.partition())?;
+        let context = self.get(call.partition())?;
         let (sender, receiver) = oneshot::channel();
-        let outputs = hosted.poll_with(priority, |state| {
+        let outputs = context.poll_with(priority, |state| {
             let request = RequestId(state.last_request.0 + 1);
             state.last_request = request;
             state.coordinator.prepare();
             let reply = state.coordinator.with_env(|shard, env| {
-                hosted.partition.with_log(|log| call.start(shard, log, request, env))
+                context.partition.with_log(|log| call.start(shard, log, request, env))
             });
             match reply {
                 Some(reply) => drop(sender.send(reply)),
                 None => drop(state.waiting.insert(request, sender)),
             }
         });
-        hosted.execute(outputs);
+        context.execute(outputs);
         Ok(receiver)
     }
 }
 
-/// Waits for the reply to a call from [`Host::start`].
+/// Waits for the reply to a call from [`CoordinatorRuntime::start`].
 pub(super) async fn reply(receiver: Receiver<Reply>) -> Reply {
     receiver.await.unwrap_or_else(|_resigned| ErrorCode::NotCoordinator.into())
 }
 
-impl<C: Coordinator> Hosted<C> {
+impl<C: Coordinator> CoordinatorContext<C> {
     /// The background task: loads the coordinator, and drives it until it resigns.
     async fn run(self: Arc<Self>) {
         if self.needs_load() {
-            let hosted = Arc::clone(&self);
+            let context = Arc::clone(&self);
             if let Err(error) =
-                spawn_blocking(move || hosted.load()).await.unwrap_or_else(|it| Err(it.into()))
+                spawn_blocking(move || context.load()).await.unwrap_or_else(|it| Err(it.into()))
             {
                 error!(topic = C::Shard::TOPIC, partition = self.index, "not loaded: {error}");
             }
@@ -225,7 +225,7 @@ impl<C: Coordinator> Hosted<C> {
             }
         }
         // This task may have consumed a notification meant for the partition's next coordinator.
-        if let Some(successor) = self.host.upgrade().and_then(|host| host.get(self.index).ok()) {
+        if let Some(successor) = self.runtime.upgrade().and_then(|runtime| runtime.get(self.index).ok()) {
             successor.update(Priority::Cleanup, |_| {});
         }
     }
@@ -269,8 +269,8 @@ impl<C: Coordinator> Hosted<C> {
     fn finish_load(self: &Arc<Self>) {
         let outputs = self.poll_with(Priority::Cleanup, |state| {
             state.is_replayed = true;
-            if let Some(host) = self.host.upgrade() {
-                lock(&host.coordinators).loaded(self.index, self.epoch);
+            if let Some(runtime) = self.runtime.upgrade() {
+                lock(&runtime.coordinators).loaded(self.index, self.epoch);
             }
         });
         self.execute(outputs);

@@ -1,5 +1,5 @@
 //! The fetch purgatory: delayed fetches, which wait for records, and how they are woken. Kafka:
-//! `DelayedOperationPurgatory` and `DelayedFetch`.
+//! `DelayedOperationPurgatory`.
 //!
 //! An incremental fetch waits until the cache reports that a partition of its session has changed.
 //! A full or sessionless fetch registers for each of its partitions.
@@ -24,12 +24,12 @@ enum Key {
 
 /// All delayed fetches.
 #[derive(Debug, Default)]
-pub(super) struct Waiting {
+pub(super) struct FetchPurgatory {
     waiters: Mutex<Waiters>,
     /// The number of fetches that watch partition keys. It is usually 0, which an append can check
     /// without a lock. No append is missed: a fetch re-reads after it has registered, and both that
     /// read and the append lock `Replicas`.
-    for_partitions: AtomicUsize,
+    partition_watchers: AtomicUsize,
 }
 
 #[derive(Debug, Default)]
@@ -45,30 +45,30 @@ struct Signal {
 }
 
 impl Waiters {
-    fn at(&self, key: &Key) -> impl Iterator<Item = &Arc<Signal>> {
+    fn watching(&self, key: &Key) -> impl Iterator<Item = &Arc<Signal>> {
         self.by_key.get(key).into_iter().flat_map(BTreeMap::values)
     }
 }
 
 /// A delayed fetch. Dropping it removes the fetch from the purgatory.
 #[derive(Debug)]
-pub(super) struct Waiter<'a> {
-    waiting: &'a Waiting,
+pub(super) struct DelayedFetch<'a> {
+    purgatory: &'a FetchPurgatory,
     id: u64,
     keys: Vec<Key>,
     signal: Arc<Signal>,
     is_incremental: bool,
 }
 
-impl Waiting {
+impl FetchPurgatory {
     /// Starts waiting for changes of the partitions of a fetch.
     pub(super) fn register(
         &self,
         context: &FetchContext,
         to_read: &[PartitionToRead],
-    ) -> Waiter<'_> {
+    ) -> DelayedFetch<'_> {
         let is_incremental = context.kind() == ContextKind::Incremental;
-        self.for_partitions.fetch_add(usize::from(!is_incremental), Ordering::SeqCst);
+        self.partition_watchers.fetch_add(usize::from(!is_incremental), Ordering::SeqCst);
         let keys: Vec<_> = if is_incremental {
             vec![Key::Session(context.session_id())]
         } else {
@@ -86,7 +86,7 @@ impl Waiting {
             at_key.insert(id, Arc::clone(&signal));
         }
         drop(waiters);
-        Waiter { waiting: self, id, keys, signal, is_incremental }
+        DelayedFetch { purgatory: self, id, keys, signal, is_incremental }
     }
 
     /// Wakes the fetch that waits in this session.
@@ -97,7 +97,7 @@ impl Waiting {
     /// Ends the wait of the fetch in a closed session, since no partition change would wake it.
     pub(super) fn end_session(&self, id: i32) {
         let waiters = lock(&self.waiters);
-        for signal in waiters.at(&Key::Session(id)) {
+        for signal in waiters.watching(&Key::Session(id)) {
             signal.is_closed.store(true, Ordering::Relaxed);
             signal.notify.notify_one();
         }
@@ -105,20 +105,20 @@ impl Waiting {
 
     /// Wakes the full and sessionless fetches that wait for this partition.
     pub(super) fn wake_partition(&self, topic: &TopicName, partition: i32) {
-        if self.for_partitions.load(Ordering::SeqCst) > 0 {
+        if self.partition_watchers.load(Ordering::SeqCst) > 0 {
             self.wake(&Key::Partition(topic.clone(), partition));
         }
     }
 
     fn wake(&self, key: &Key) {
         // `notify_one` stores a permit for a waiter that is busy reading, so no change is missed.
-        for signal in lock(&self.waiters).at(key) {
+        for signal in lock(&self.waiters).watching(key) {
             signal.notify.notify_one();
         }
     }
 }
 
-impl Waiter<'_> {
+impl DelayedFetch<'_> {
     /// Completes once the fetch has been woken since the last call.
     pub(super) async fn woken(&self) {
         self.signal.notify.notified().await;
@@ -130,10 +130,10 @@ impl Waiter<'_> {
     }
 }
 
-impl Drop for Waiter<'_> {
+impl Drop for DelayedFetch<'_> {
     fn drop(&mut self) {
-        self.waiting.for_partitions.fetch_sub(usize::from(!self.is_incremental), Ordering::SeqCst);
-        let by_key = &mut lock(&self.waiting.waiters).by_key;
+        self.purgatory.partition_watchers.fetch_sub(usize::from(!self.is_incremental), Ordering::SeqCst);
+        let by_key = &mut lock(&self.purgatory.waiters).by_key;
         for key in &self.keys {
             if let Some(at_key) = by_key.get_mut(key) {
                 at_key.remove(&self.id);
