@@ -13,8 +13,8 @@
 //! - producers and replication: `api/produce.rs`, `partition/mod.rs`, and `metadata/publisher.rs`
 //!   for changes of the metadata;
 //! - broker registration and heartbeats in a Kafka cluster: `metadata/member.rs`;
-//! - groups and transactions: `api/coordinators.rs`, and `coordinator/runtime.rs` for the lifecycle of
-//!   a coordinator.
+//! - groups and transactions: `api/coordinators.rs`, and `coordinator/runtime.rs` for the lifecycle
+//!   of a coordinator.
 //!
 //! | folder | contains |
 //! | --- | --- |
