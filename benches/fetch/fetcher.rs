@@ -1,10 +1,12 @@
-//! The fetcher's side: building one request, from the first partition to the plan.
+//! The fetcher's side: building one request, from adding the first partition to the list of
+//! partitions to send.
 //!
 //! *Repeated* is the workload of Kafka's `FetchSessionBenchmark`: the updated partitions are moved
 //! to the end of the list once, and every build gets that same list. *Changing* advances the fetch
 //! offsets of that percentage of the partitions on every build.
 //!
-//! Baseline: for each partition a lookup in a plain hash table, a comparison and a mark.
+//! Baseline: for each partition a lookup in a plain hash table, a comparison of the fetch
+//! parameters, and a store of the round number.
 
 use crate::ratio::paired;
 use criterion::Criterion;
@@ -60,8 +62,8 @@ struct PartitionParams {
 }
 
 fn requested_partitions(partitions: u32) -> Vec<PartitionParams> {
-    let entry = |number: u32| {
-        let topic = number / PARTITIONS_PER_TOPIC;
+    let entry = |index: u32| {
+        let topic = index / PARTITIONS_PER_TOPIC;
         PartitionParams {
             // Any odd factor spreads the ids.
             id: TopicId::from_u128(
@@ -70,7 +72,7 @@ fn requested_partitions(partitions: u32) -> Vec<PartitionParams> {
             topic,
             name: format!("topic-{topic}"),
             request: PartitionRequest {
-                partition: i32::try_from(number % PARTITIONS_PER_TOPIC).unwrap_or_default(),
+                partition: i32::try_from(index % PARTITIONS_PER_TOPIC).unwrap_or_default(),
                 params: FetchParams::new(0, 200),
             },
         }

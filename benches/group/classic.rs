@@ -1,4 +1,5 @@
-//! Heartbeats of classic members, and rebalances of a group of 100, among few groups and many.
+//! Heartbeats of classic members, and rebalances of a group of 100 members, in coordinators with
+//! 1,000 to 1,000,000 groups.
 //!
 //! Baseline: the same lookups, stores, lists and records on plain tables.
 
@@ -50,7 +51,7 @@ pub(crate) struct Host {
 }
 
 impl Host {
-    /// `small` groups of one member, followed by the large groups.
+    /// Creates `small` groups of one member, followed by the large groups.
     fn new(small: usize) -> Self {
         let mut groups = GroupCoordinator::new(config());
         let (mut key, mut value) = (Vec::new(), Vec::new());
@@ -81,9 +82,9 @@ impl Host {
                 GroupRecord::GroupMetadata { group_id: id.as_str().into(), value: Some(record) };
             key.clear();
             value.clear();
-            record.encode_key(&mut key).expect("short texts");
-            record.encode_value(&mut value).expect("short texts");
-            groups.replay(&key, Some(&value)).expect("its own bytes");
+            record.encode_key(&mut key).expect("short strings");
+            record.encode_value(&mut value).expect("short strings");
+            groups.replay(&key, Some(&value)).expect("a valid record");
         }
         Self::of(groups, ClusterImage::new())
     }
@@ -180,7 +181,7 @@ impl Host {
                 },
             );
         }
-        let leader_members = leader_members.expect("one of them leads");
+        let leader_members = leader_members.expect("one member is the leader");
         let assignments: Vec<_> = { leader_members.iter() }
             .map(|it| MemberAssignment { member_id: &it.member_id, assignment: &ASSIGNMENT })
             .collect();
@@ -218,16 +219,16 @@ pub(crate) fn bench(criterion: &mut Criterion) {
             *at = (*at + 611_953) % small;
             *at
         };
-        let (mut one, mut other) = (0, 0);
+        let (mut baseline_cursor, mut case_cursor) = (0, 0);
         paired(
             criterion,
             &heartbeat,
             || {
-                let (group, member) = &ids[step(&mut one)];
+                let (group, member) = &ids[step(&mut baseline_cursor)];
                 baseline.heartbeat(group, member);
             },
             || {
-                let (group, member) = &ids[step(&mut other)];
+                let (group, member) = &ids[step(&mut case_cursor)];
                 host.heartbeat(group, member);
             },
         );
@@ -237,17 +238,17 @@ pub(crate) fn bench(criterion: &mut Criterion) {
                 (group_id(group), members)
             })
             .collect();
-        let (mut one, mut other) = (large.iter().cycle(), large.iter().cycle());
+        let (mut baseline_cursor, mut case_cursor) = (large.iter().cycle(), large.iter().cycle());
         let protocols = PROTOCOLS.map(|name| (name, &METADATA));
         paired(
             criterion,
             &rebalance,
             || {
-                let (group, members) = one.next().expect("there are some");
+                let (group, members) = baseline_cursor.next().expect("the cycle is not empty");
                 baseline.rebalance(group, members, &protocols, &ASSIGNMENT);
             },
             || {
-                let (group, members) = other.next().expect("there are some");
+                let (group, members) = case_cursor.next().expect("the cycle is not empty");
                 host.rebalance(group, members);
             },
         );

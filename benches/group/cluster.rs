@@ -14,7 +14,7 @@ pub(crate) fn id(topic: u32) -> TopicId {
     TopicId::from_u128(0x0102_0304_0506_0708_0000_0000_0000_0000 + u128::from(topic) + 1)
 }
 
-/// The replicas of a partition, each in another rack, placed as Kafka places them: leaders
+/// The replicas of a partition, each in a different rack, placed as Kafka places them: leaders
 /// round-robin, and followers with a shift that grows with each round.
 pub(crate) fn replicas(partition: i32, brokers: i32) -> [i32; 3] {
     let racks = brokers / 3;
@@ -29,7 +29,7 @@ pub(crate) fn cluster(brokers: i32) -> ClusterImage {
         delta.register_broker(broker, Some(rack));
     }
     let mut image = ClusterImage::new();
-    image.apply(&delta).expect("a legal delta");
+    image.apply(&delta).expect("a valid delta");
     image
 }
 
@@ -42,5 +42,5 @@ pub(crate) fn add_topics(image: &mut ClusterImage, topics: u32, partitions: i32,
             delta.add_partition(id(topic), partition, &replicas(partition, brokers));
         }
     }
-    image.apply(&delta).expect("a legal delta");
+    image.apply(&delta).expect("a valid delta");
 }

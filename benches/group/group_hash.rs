@@ -1,5 +1,5 @@
-//! The metadata hash of a group: cached, and after one of its topics has changed; and a heartbeat
-//! that does not need it.
+//! The metadata hash of a group: cached, and after one of its topics has changed. Also the check
+//! that a heartbeat makes when no metadata refresh is due.
 //!
 //! Baseline: eight bytes per topic, hashed once. For a repeated subscription, a lookup of each name
 //! in a table.
@@ -41,8 +41,8 @@ pub(crate) fn bench(criterion: &mut Criterion) {
         let mut index = HashMap::with_hasher(FixedState::with_seed(1));
         index.extend((0..topics).map(|topic| (name(topic), topic)));
         let baseline = || {
-            let numbers = names.iter().filter_map(|name| index.get(black_box(name)));
-            black_box(numbers.sum::<u32>());
+            let indexes = names.iter().filter_map(|name| index.get(black_box(name)));
+            black_box(indexes.sum::<u32>());
         };
         let case = || subscriptions.subscribe(black_box("group"), &names);
         paired(criterion, &format!("group/subscribed again/{topics}"), baseline, case);

@@ -1,4 +1,5 @@
-//! Creates the parts of the broker, and connects them. Each part holds only the parts that it uses.
+//! Creates the components of the broker, and connects them. Each component references only the
+//! components that it uses.
 
 use crate::api::{Faults, InternalTopicCreator};
 use crate::args::Args;
@@ -25,7 +26,7 @@ use std::error::Error;
 use std::sync::{Arc, Mutex};
 use tokio::net::TcpListener;
 
-/// The parts of the broker. Kafka: `BrokerServer`.
+/// The components of the broker. Kafka: `BrokerServer`.
 #[derive(Debug)]
 pub(crate) struct Broker {
     pub(crate) args: Args,
@@ -53,10 +54,10 @@ impl Broker {
         let cache = Arc::new(MetadataCache::new(node));
 
         let producers = args.static_config().producers()?.with_hash_seed(random.next_u64());
-        let logs = Arc::new(LogManager::new(&limits, store.clone(), args.is_member(), producers));
+        let logs = Arc::new(LogManager::new(&limits, store.clone(), args.is_clustered(), producers));
         let mut config = args.static_config().replication();
-        let room = i32::try_from(limits.pool / 2).unwrap_or(i32::MAX);
-        config.replica_fetch_response_max_bytes = config.replica_fetch_response_max_bytes.min(room);
+        let half_pool = i32::try_from(limits.pool / 2).unwrap_or(i32::MAX);
+        config.replica_fetch_response_max_bytes = config.replica_fetch_response_max_bytes.min(half_pool);
         let replication =
             Replication::new(config, cache.node.id, random.next_u64(), clock.monotonic())?;
         let replicas =

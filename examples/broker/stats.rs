@@ -1,6 +1,6 @@
-//! Counters, and how they are shown.
+//! The broker's counters, and their output formats.
 
-use crate::log::Recovered;
+use crate::log::RecoveryStats;
 use crate::sync::lock;
 use kafka_coordination::group::GroupStats;
 use kafka_coordination::wire::streams::StreamsApi;
@@ -28,7 +28,7 @@ impl Counter {
     }
 }
 
-/// Fetches by their kind.
+/// Fetch counts by type: full, incremental, sessionless, or failed.
 #[derive(Debug, Default)]
 pub(crate) struct Fetches {
     pub(crate) full: Counter,
@@ -70,7 +70,7 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    pub(crate) fn called(&self, api_key: i16, version: i16) {
+    pub(crate) fn record_api_call(&self, api_key: i16, version: i16) {
         lock(&self.apis).entry(api_key).or_default().insert(version);
     }
 
@@ -118,7 +118,7 @@ pub(crate) struct Recovery {
 
 impl Recovery {
     /// Counts one log.
-    pub(crate) fn add(&self, recovered: Recovered) {
+    pub(crate) fn add(&self, recovered: RecoveryStats) {
         self.logs.add(1);
         self.batches_replayed.add(recovered.batches_replayed);
         self.snapshots_loaded.add(recovered.snapshots_loaded);

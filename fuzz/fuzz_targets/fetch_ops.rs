@@ -1,5 +1,5 @@
-//! Arbitrary operations on session caches: a cache equals its model, and one with change tracking
-//! gives the same responses as one that visits all partitions.
+//! Arbitrary operations on fetch session caches: a cache matches its reference model, and a cache
+//! with change tracking gives the same responses as a cache that visits all partitions.
 #![no_main]
 #![allow(dead_code, reason = "the modules of the model tests have more than is used here")]
 
@@ -25,7 +25,7 @@ fuzz_target!(|input: &[u8]| {
         model::differential::run_and_compare(&setup, &operations).map_err(|error| error.to_string())
     } else {
         let topics =
-            if comparison % 3 == 1 { model::tracking::FEW } else { model::tracking::TOPICS.len() };
+            if comparison % 3 == 1 { model::tracking::FEW_TOPICS } else { model::tracking::TOPICS.len() };
         let strategy = model::tracking::fetcher::timed_operation(topics);
         let operations: Vec<_> = chunks.map(|chunk| generate(&strategy, chunk)).collect();
         model::tracking::CachePair::new(None).run(&operations)

@@ -37,13 +37,13 @@ const CONTROL_MASK: i16 = 1 << 5;
 pub enum Compression {
     /// No compression.
     None,
-    /// With gzip.
+    /// gzip.
     Gzip,
-    /// With snappy.
+    /// Snappy.
     Snappy,
-    /// With LZ4.
+    /// LZ4.
     Lz4,
-    /// With Zstandard (KIP-110).
+    /// Zstandard (KIP-110).
     Zstd,
 }
 
@@ -171,16 +171,17 @@ impl BatchHeader {
         Ok(())
     }
 
-    /// Checks the record count against the offset range and the size of the records, `bytes`.
+    /// Checks the record count against the offset range and against `bytes`, the size of the
+    /// records.
     fn check_count(&self, bytes: usize) -> Result<(), RecordBatchError> {
         let &Self { count, last_offset_delta, .. } = self;
-        let possible = match (self.compression, bytes) {
+        let valid_counts = match (self.compression, bytes) {
             (_, 0) => 0..=0,
             (Compression::None, bytes) => 1..=bytes / MIN_RECORD_SIZE,
             _ => 1..=usize::MAX,
         };
-        let has_offsets = i64::from(count) <= i64::from(last_offset_delta) + 1;
-        if has_offsets && usize::try_from(count).is_ok_and(|count| possible.contains(&count)) {
+        let is_within_offset_range = i64::from(count) <= i64::from(last_offset_delta) + 1;
+        if is_within_offset_range && usize::try_from(count).is_ok_and(|count| valid_counts.contains(&count)) {
             return Ok(());
         }
         Err(RecordBatchError::Count { count, last_offset_delta, bytes })

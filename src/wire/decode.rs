@@ -3,7 +3,7 @@
 use super::encode::malformed;
 use super::fields::move_from_tags;
 use super::streams::StreamsApi;
-use super::{WireError, guard};
+use super::{WireError, validation};
 use bytes::Bytes;
 use core::fmt::Display;
 use kafka_protocol::messages::{
@@ -106,7 +106,7 @@ impl Preamble {
 #[allow(clippy::needless_pass_by_value, reason = "what is decoded shares its bytes")]
 pub fn decode_request(request: Bytes) -> Result<(RequestHeader, RequestKind), WireError> {
     let Preamble { api_key, api_version: version, .. } = Preamble::read(&request)?;
-    let checked = guard::check_request(&request, api_key, version)?;
+    let checked = validation::check_request(&request, api_key, version)?;
     let key = ApiKey::try_from(api_key).map_err(|()| WireError::UnsupportedApi { api_key })?;
     let (header, mut body) = checked.decode(
         &request,
@@ -135,8 +135,8 @@ fn has_unknown_element(filter: &DescribeAclsRequest) -> bool {
 }
 
 /// Counts the elements of all arrays of a request, and its unknown tagged fields, without decoding
-/// it. The decoded request and most responses grow with this count, so a host can use it to budget
-/// memory. It also accepts the requests of [streams groups](super::streams).
+/// the request. The decoded request and most responses grow with this count, so a host can use the
+/// count to budget memory. Also accepts the requests of [streams groups](super::streams).
 ///
 /// O(fields and elements of the request). Allocates nothing.
 ///
@@ -156,7 +156,7 @@ fn has_unknown_element(filter: &DescribeAclsRequest) -> bool {
 pub fn request_elements(request: &[u8]) -> Result<usize, WireError> {
     let Preamble { api_key, api_version, .. } = Preamble::read(request)?;
     let is_streams = StreamsApi::from_key(api_key).is_some();
-    let check = if is_streams { guard::check_streams_request } else { guard::check_request };
+    let check = if is_streams { validation::check_streams_request } else { validation::check_request };
     Ok(check(request, api_key, api_version)?.elements())
 }
 
@@ -198,8 +198,9 @@ pub(super) fn decode_response_as<R: Decodable>(
     decode_checked(response, key, version, |body, version| R::decode(body, version))
 }
 
-/// A peer that does not know the version of an `ApiVersions` request responds at version 0
-/// (KIP-511). So an `ApiVersions` response that fails to decode is decoded again as version 0.
+/// Validates and decodes a response. A peer that does not support the version of an `ApiVersions`
+/// request responds at version 0 (KIP-511), so an `ApiVersions` response that fails to decode is
+/// retried as version 0.
 #[allow(clippy::needless_pass_by_value, reason = "what is decoded shares its bytes")]
 fn decode_checked<T, E: Display>(
     response: Bytes,
@@ -208,7 +209,7 @@ fn decode_checked<T, E: Display>(
     decode: impl Fn(&mut Bytes, i16) -> Result<T, E>,
 ) -> Result<(ResponseHeader, T), WireError> {
     let decode = |version| {
-        guard::check_response(&response, key as i16, version)?.decode(
+        validation::check_response(&response, key as i16, version)?.decode(
             &response,
             |bytes, version| ResponseHeader::decode(bytes, key.response_header_version(version)),
             &decode,

@@ -9,7 +9,7 @@
 //! `kafka-protocol` lack.
 //!
 //! [`dispatch`] serves all APIs of groups and transactions on the [`broker`](crate::broker) layer.
-//! The crates [`kafka_protocol`] and [`bytes`] are re-exported, in the versions that `wire` uses.
+//! The crates [`kafka_protocol`] and [`bytes`] are re-exported, at the versions that `wire` uses.
 //!
 //! [`fetch`], [`group`], [`kraft`] and [`transaction`] convert between messages and the inputs and
 //! outputs of [`crate::fetch`], [`crate::group`], [`crate::kraft`] and [`crate::transaction`]. With
@@ -36,7 +36,7 @@ pub mod transaction;
 mod decode;
 mod encode;
 mod error;
-mod guard;
+mod validation;
 
 pub use {bytes, kafka_protocol};
 
@@ -47,8 +47,8 @@ pub use decode::{
 pub use encode::{encode_request, encode_response};
 pub use error::WireError;
 #[expect(deprecated, reason = "it stays where it was")]
-pub use guard::supported_versions;
-pub use guard::{request_versions, supported_response_versions};
+pub use validation::supported_versions;
+pub use validation::{request_versions, supported_response_versions};
 
 use alloc::borrow::ToOwned as _;
 use kafka_protocol::protocol::StrBytes;

@@ -1,4 +1,5 @@
-//! A quorum leader under many requests: the cost of a request does not depend on the others.
+//! A quorum leader under many requests: the cost of a request does not depend on the number of
+//! other requests.
 
 use crate::host::{Host, header, key};
 use crate::random::ZeroRandom;
@@ -34,7 +35,7 @@ fn send_delayed_fetch(host: &mut Host, id: i32, max_wait_ms: i32) {
 }
 
 #[test]
-fn a_delayed_fetch_that_expires_costs_the_same_however_many_wait() {
+fn expiring_a_delayed_fetch_allocates_the_same_however_many_are_delayed() {
     const EXPIRED: u64 = 50;
     for waiting in [100, 10_000] {
         let mut host = Host::single_voter_leader();
@@ -42,9 +43,9 @@ fn a_delayed_fetch_that_expires_costs_the_same_however_many_wait() {
             send_delayed_fetch(&mut host, 10 + id, 1_000 + id);
         }
         host.effects = Vec::with_capacity(100);
-        host.after(999);
+        host.advance(999);
         assert!(host.effects.is_empty(), "{:?}", host.effects);
-        let memory = measure(|| (0..EXPIRED).for_each(|_| host.after(1)));
+        let memory = measure(|| (0..EXPIRED).for_each(|_| host.advance(1)));
         assert_eq!(host.replies().len(), 50);
         assert!(memory.bytes_total < EXPIRED * BYTES_PER_RESPONSE, "{waiting} waiting: {memory:?}");
     }
@@ -58,7 +59,7 @@ fn adding_an_unreachable_voter_leaks_no_memory() {
             host.request_add_voter(id);
             let (correlation, ..) = host.only_sent();
             host.respond(correlation, Response::Failed(ErrorCode::BrokerNotAvailable));
-            host.after(100);
+            host.advance(100);
             assert!(
                 matches!(host.effects[..], [ReplicaEffect::Reply { .. }]),
                 "{:?}",

@@ -69,18 +69,18 @@ fn ids(groups: usize) -> Vec<String> {
 
 #[test]
 fn heartbeats_allocate_only_the_first_backoff_window_of_a_group() {
-    let (mut manager, ids, all) = (manager(), ids(1_000), UniformGroups(Belief::NEW));
+    let (mut manager, ids, uniform_groups) = (manager(), ids(1_000), UniformGroups(Belief::NEW));
     let mut send_heartbeat = |stored_epochs, ms| {
         allocations(|| {
             for id in &ids {
-                manager.heartbeat(&heartbeat(id, stored_epochs), &all, &mut ZeroRandom, at(ms));
+                manager.heartbeat(&heartbeat(id, stored_epochs), &uniform_groups, &mut ZeroRandom, at(ms));
             }
         })
     };
     let stored = Belief::from_record(EPOCH, -1).unwrap();
-    assert_eq!(send_heartbeat(stored, 0), 0, "of groups that have what they need");
+    assert_eq!(send_heartbeat(stored, 0), 0, "the descriptions are stored");
     assert!(send_heartbeat(Belief::NEW, 0) > 0);
-    assert_eq!(send_heartbeat(Belief::NEW, 1), 0, "in their windows");
+    assert_eq!(send_heartbeat(Belief::NEW, 1), 0, "within the backoff windows");
     assert_eq!(send_heartbeat(Belief::NEW, 100_000), 0, "requested again");
 }
 
@@ -99,7 +99,7 @@ fn groups_with_a_stored_description_take_no_memory() {
 
 #[test]
 fn a_backoff_window_takes_no_more_than_100_bytes() {
-    // At the last count the hash table has just doubled, which is its worst case.
+    // With 114,689 groups the hash table has just doubled, which is its worst case.
     for groups in [10_000, 100_000, 114_689] {
         let ids = ids(groups);
         let memory = allocation_counter::measure(|| {
@@ -139,17 +139,17 @@ fn a_cleanup_visits_only_eligible_groups() {
 
 #[test]
 fn a_completed_deletion_leaks_no_memory() {
-    let (mut manager, all) = (manager(), UniformGroups(Belief::from_record(-2, -1).unwrap()));
+    let (mut manager, uniform_groups) = (manager(), UniformGroups(Belief::from_record(-2, -1).unwrap()));
     let mut delete = |round: usize| {
-        manager.delete_groups((0..100).map(|id| format!("{round}-{id}")), &all, at(0));
+        manager.delete_groups((0..100).map(|id| format!("{round}-{id}")), &uniform_groups, at(0));
         while let Some(effect) = manager.poll_effect() {
             match effect {
                 TopologyEffect::AwaitCommit { operation }
                 | TopologyEffect::Write { operation, .. } => {
-                    manager.written(operation, Ok(()), &all, &mut ZeroRandom, at(0));
+                    manager.written(operation, Ok(()), &uniform_groups, &mut ZeroRandom, at(0));
                 }
                 TopologyEffect::Delete(call) => {
-                    manager.delete_ended(&call, Ending::Done, &all, &mut ZeroRandom, at(0));
+                    manager.delete_ended(&call, Ending::Done, &uniform_groups, &mut ZeroRandom, at(0));
                 }
                 other => assert!(matches!(other, TopologyEffect::DeleteGroups { .. }), "{other:?}"),
             }

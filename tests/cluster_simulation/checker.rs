@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Invariant {
-    /// An offset is committed with one record only.
+    /// No two different records are committed at the same offset.
     Pr12,
     /// A write that is acknowledged with `acks=all` is in the committed log at its offsets.
     Pr13,
@@ -28,15 +28,16 @@ pub(crate) enum Invariant {
     /// for it.
     Pr17,
     /// After the faults, all replicas are in the ISR with equal records, each high watermark is the
-    /// log end offset, and nothing is proposed, waiting or failed.
+    /// log end offset, and there is no pending ISR change, delayed operation or failed partition.
     Pr18,
     /// A broker acts on no metadata image that is older than its own registration.
     Cm12,
-    /// A coordinator exists exactly where the broker's image makes it the leader, in that epoch.
+    /// A broker hosts a coordinator exactly for the partitions that it leads in its metadata image,
+    /// and in that leader epoch.
     Cm13,
     /// A broker claims a clean shutdown only if it has lost no record.
     Cm14,
-    /// No response and no marker depends on a loaded record that is not committed.
+    /// A coordinator sends no response or marker that depends on a loaded but uncommitted record.
     LoadIsCommitted,
     /// An idempotent producer's batch is committed once, and each input is in the output once.
     NoDuplicate,
@@ -64,14 +65,14 @@ struct CommittedLog {
     records: Vec<BatchId>,
     /// The highest log start offset of any leader.
     start_offset: i64,
-    /// The offset of each batch of an idempotent producer, by its value.
+    /// The offset of each batch of an idempotent producer, keyed by the value of its first record.
     idempotent: BTreeMap<Vec<u8>, i64>,
 }
 
 pub(crate) struct Checker {
     pub(crate) violation: Option<Violation>,
     /// The broker that has lost data, and has not registered since.
-    pub(crate) lost_data: Option<i32>,
+    pub(crate) broker_with_data_loss: Option<i32>,
     /// The partitions that each consumer uses now.
     pub(crate) owned: BTreeMap<String, Vec<TopicIdPartition>>,
     /// Which consumer was assigned a partition in each of its member epochs.
@@ -84,7 +85,7 @@ impl Checker {
     pub(crate) fn new(workload: Workload) -> Self {
         Self {
             violation: None,
-            lost_data: None,
+            broker_with_data_loss: None,
             owned: BTreeMap::new(),
             assignments: BTreeMap::new(),
             committed: BTreeMap::new(),
@@ -110,7 +111,7 @@ impl Checker {
 
     /// Returns the highest log start offset of any leader. No invariant covers the records below
     /// it.
-    pub(crate) fn deleted_offset(&self, id: TopicIdPartition) -> i64 {
+    pub(crate) fn max_log_start_offset(&self, id: TopicIdPartition) -> i64 {
         self.committed.get(&id).map_or(0, |log| log.start_offset)
     }
 
@@ -138,7 +139,7 @@ impl Checker {
         }
         let mut duplicate = None;
         for (batch, bytes) in
-            disk.from(offset).iter().take_while(|it| it.0.end_offset <= high_watermark)
+            disk.batches_from(offset).iter().take_while(|it| it.0.end_offset <= high_watermark)
         {
             assert_eq!(batch.base_offset, log.records.len() as i64, "a log has no gaps");
             log.records.resize(batch.end_offset as usize, *batch);
@@ -162,14 +163,14 @@ impl Checker {
         }
         for (&id, partition) in &controller.partitions {
             let log = self.committed.entry(id).or_default();
-            let lacking = partition.electable().find(|broker| {
+            let incomplete = partition.electable().find(|broker| {
                 let host = &mut brokers[*broker as usize];
                 let end_offset = host.replica(id).map_or(i64::MAX, |it| it.log().end_offset());
                 let disk = host.disk.logs.get_mut(&id);
                 let offset = disk.map_or(0, |disk| verify(log, disk)).min(end_offset);
-                offset < log.records.len() as i64 && Some(*broker) != self.lost_data
+                offset < log.records.len() as i64 && Some(*broker) != self.broker_with_data_loss
             });
-            if let Some(broker) = lacking {
+            if let Some(broker) = incomplete {
                 self.fail(Invariant::Pr14, format!("broker {broker} lacks records of {id:?}"));
             }
             if let Some(leader) = partition.leader.map(|leader| &brokers[leader as usize])
@@ -203,9 +204,9 @@ impl Checker {
         for follower in replica.followers() {
             let (broker, last) = (follower.id(), follower.log_end_offset() - 1);
             if partition.isr.contains(&broker)
-                && Some(broker) != self.lost_data
+                && Some(broker) != self.broker_with_data_loss
                 && Some(follower.broker_epoch()) == controller.broker_epoch(broker)
-                && last >= self.deleted_offset(id)
+                && last >= self.max_log_start_offset(id)
                 && !disk(broker)
                     .is_some_and(|it| it.batch_at(last) == disk(leader).unwrap().batch_at(last))
             {
@@ -228,7 +229,7 @@ impl Checker {
         for id in partitions {
             let first =
                 self.assignments.entry((*id, member.epoch)).or_insert_with(|| member.id.clone());
-            let mut rival = Some(first.clone()).filter(|first| *first != member.id);
+            let mut other_owner = Some(first.clone()).filter(|first| *first != member.id);
             if !self.owned.get(&member.id).is_none_or(|owned| owned.contains(id)) {
                 let mut others = self.owned.iter().filter(|(_, owned)| owned.contains(id));
                 // The other member was last assigned the partition in an earlier epoch, so this
@@ -238,10 +239,10 @@ impl Checker {
                     later.all(|(_, assignee)| assignee != other)
                 };
                 let other = others.find(|(other, _)| is_earlier(other) && is_member(other));
-                rival = rival.or_else(|| other.map(|(other, _)| other.clone()));
+                other_owner = other_owner.or_else(|| other.map(|(other, _)| other.clone()));
             }
-            if let Some(rival) = rival {
-                self.fail(Invariant::OneConsumer, format!("{id:?}: {member:?} and {rival}"));
+            if let Some(other_owner) = other_owner {
+                self.fail(Invariant::OneConsumer, format!("{id:?}: {member:?} and {other_owner}"));
             }
         }
     }
@@ -260,7 +261,7 @@ fn verify(log: &CommittedLog, disk: &mut Storage) -> i64 {
 }
 
 /// Returns the reason why PR-18 does not hold yet, if any.
-pub(crate) fn unconverged(
+pub(crate) fn convergence_failure(
     controller: &Controller,
     brokers: &[Broker],
     checker: &Checker,
@@ -273,11 +274,11 @@ pub(crate) fn unconverged(
         let Some(replicas) = replicas.collect::<Option<Vec<_>>>() else {
             return Some(format!("{id:?} is not open everywhere: {partition:?}"));
         };
-        let start_offset = checker.deleted_offset(id);
+        let start_offset = checker.max_log_start_offset(id);
         // A follower's log start offset may be higher, if it came from an earlier leader.
         let leader = replicas.iter().find(|it| it.0.is_leader());
         let leader_start_offset = leader.map_or(0, |it| it.0.log().start_offset());
-        let batches = |disk: &Storage| disk.from(start_offset).iter().map(|it| it.0).collect();
+        let batches = |disk: &Storage| disk.batches_from(start_offset).iter().map(|it| it.0).collect();
         let (first, first_batches): (_, Vec<_>) = (replicas[0].0, batches(replicas[0].1));
         let has_converged = partition.isr.len() == replicas.len()
             && replicas.iter().all(|(replica, disk)| {

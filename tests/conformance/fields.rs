@@ -93,7 +93,7 @@ pub(crate) fn integer<T: TryFrom<i64>>(value: &Value) -> Result<T, String> {
         .ok_or_else(|| format!("not an integer of its type: {value}"))
 }
 
-/// Fails, showing both, if `actual` is not `expected`.
+/// Fails if `actual` differs from `expected`. The error shows both values.
 pub(crate) fn same<T: PartialEq + Debug>(
     what: &str,
     expected: &T,
@@ -111,14 +111,14 @@ pub(crate) fn each_step(
     scenario: &Fields<'_>,
     mut replay: impl FnMut(&str, &Fields<'_>, &Fields<'_>) -> Result<(), String>,
 ) -> Result<(), String> {
-    each_step_with_result(scenario, |op, step, expect| {
+    each_step_with_optional_expect(scenario, |op, step, expect| {
         step.value("expect")?;
         replay(op, step, expect)
     })
 }
 
 /// Like [`each_step`], but the field `expect` of a step is optional.
-pub(crate) fn each_step_with_result(
+pub(crate) fn each_step_with_optional_expect(
     scenario: &Fields<'_>,
     mut replay: impl FnMut(&str, &Fields<'_>, &Fields<'_>) -> Result<(), String>,
 ) -> Result<(), String> {

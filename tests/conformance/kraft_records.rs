@@ -155,7 +155,7 @@ fn decode(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let (reencoded, error) = (scenario.value("reencoded")?, scenario.value("error")?);
     let decoded = decode_value(message, version, rest);
     if decoded == Err(RecordError::NotUtf8 { field: "host" }) {
-        // The vectors allow rejecting such a host name.
+        // The vectors allow rejecting a host name that is not UTF-8.
         pins::deviate("host is not UTF-8");
         return Ok(Outcome::AsKafka);
     }
@@ -167,12 +167,12 @@ fn decode(scenario: &Fields<'_>) -> Result<Outcome, String> {
     same("fields", fields, &value)?;
     same("unread bytes", unread, &json!(rest.len()))?;
     let read = bytes.len() - rest.len();
-    let again = value_bytes(message, version, &Fields::of(&value)?)?.ok_or("cannot be written")?;
+    let actual = value_bytes(message, version, &Fields::of(&value)?)?.ok_or("cannot be written")?;
     if let Some(reencoded) = reencoded.as_str() {
         let reencoded = bytes_of(reencoded)?;
         // Unknown tagged fields are dropped.
-        if reencoded.len() == again.len() || again.len() == read {
-            same("reencoded", &reencoded, &again)?;
+        if reencoded.len() == actual.len() || actual.len() == read {
+            same("reencoded", &reencoded, &actual)?;
         }
     }
     Ok(Outcome::AsKafka)
@@ -265,12 +265,12 @@ fn kraft_version(record: KRaftVersionRecord) -> Value {
 }
 
 fn snapshot_header(record: SnapshotHeaderRecord) -> Value {
-    let timestamp = large(record.last_contained_log_timestamp.as_millis());
+    let timestamp = integer_value(record.last_contained_log_timestamp.as_millis());
     json!({"version": record.version, "last_contained_log_timestamp": timestamp})
 }
 
 /// Converts an integer to the JSON of the vectors, which use a string beyond 2^53.
-fn large(number: i64) -> Value {
+fn integer_value(number: i64) -> Value {
     if number.unsigned_abs() > 1 << 53 { json!(number.to_string()) } else { json!(number) }
 }
 
@@ -295,10 +295,10 @@ fn batches<'a, E: ToString>(
 fn batch_value(batch: &MetadataBatch<'_>) -> Value {
     let records = batch.control_records.iter().flatten().map(message_value);
     json!({
-        "base_offset": large(batch.base_offset),
-        "last_offset": large(batch.last_offset),
+        "base_offset": integer_value(batch.base_offset),
+        "last_offset": integer_value(batch.last_offset),
         "epoch": batch.epoch,
-        "append_timestamp": large(batch.append_timestamp.as_millis()),
+        "append_timestamp": integer_value(batch.append_timestamp.as_millis()),
         "size_in_bytes": batch.bytes.len(),
         "control_records": records.collect::<Value>(),
     })
@@ -335,7 +335,7 @@ fn snapshot_encode(scenario: &Fields<'_>) -> Result<(), String> {
     same("bytes", &expected, &Some(bytes))
 }
 
-/// Encodes a batch of records without keys, as a host writes between a snapshot's header and
+/// Encodes a batch of records without keys, like the data batches between a snapshot's header and
 /// footer.
 fn data_batch(base_offset: i64, epoch: i32, now: i64, strings: &[&str]) -> Vec<u8> {
     let small = |number: usize| u8::try_from(number).expect("a small number");

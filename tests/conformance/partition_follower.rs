@@ -1,4 +1,5 @@
-//! The follower of a partition: the operations that its vectors add to the leader's.
+//! The follower of a partition: the operations that the follower's vectors have in addition to
+//! those in `partition_leader`.
 
 use crate::fields::{Fields, integer, same};
 use crate::partition_leader::{Replay, flag, optional, optional_list, pair, replay, string};
@@ -92,7 +93,7 @@ impl Replay<'_> {
             if let Some(update) = update {
                 self.manager.log_updated(update).map_err(string)?;
             }
-            self.take_effects(None)?;
+            self.execute_effects(None)?;
             let Some(request) = self.in_flight.list_offsets.take() else { return Ok(requested) };
             let (name, value) = match request.target() {
                 ListOffsetsTarget::Latest => ("latest", latest),

@@ -1,6 +1,6 @@
 //! The producer state of a partition log: Kafka's `ProducerStateManager`.
 
-use crate::fields::{Fields, each_step_with_result, integer, same};
+use crate::fields::{Fields, each_step_with_optional_expect, integer, same};
 use crate::producer_batches::{Batches, completed};
 use crate::runner::{Outcome, Subject};
 use crate::snapshot_file;
@@ -15,7 +15,7 @@ use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
 
-/// Vectors of producer states and of the arithmetic of sequences.
+/// Vectors of producer states and of sequence number arithmetic.
 pub(crate) const SUBJECT: Subject =
     Subject { folder: "producer_state", documentation: &["upstream_quirks.jsonl"], replay };
 
@@ -26,7 +26,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
         }
         "scenario" => {
             let mut replay = Replay::new(scenario)?;
-            each_step_with_result(scenario, |op, step, expect| replay.step(op, step, expect))?;
+            each_step_with_optional_expect(scenario, |op, step, expect| replay.step(op, step, expect))?;
             return Ok(replay.outcome);
         }
         "increment" => {

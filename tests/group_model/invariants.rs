@@ -2,17 +2,17 @@
 //!
 //! - TH-1: a topic hash depends on the topic's id and name, and for each partition on the multiset
 //!   of its replicas' racks; not on the order of replicas, or on the deltas that built the image.
-//! - TH-2: another id, name, partition count or replica rack gives another topic hash; only rack
-//!   names with control characters can collide.
+//! - TH-2: a different id, name, partition count or replica rack gives a different topic hash; only
+//!   rack names with control characters can collide.
 //! - TH-3: a metadata hash depends on the topic hashes in the order of names, not on the order in
-//!   which they are given; two swapped hashes give another one.
+//!   which they are given; swapping two topic hashes changes it.
 //! - TH-4: after any reported changes, each cached topic hash matches the image.
 //! - TH-5: unless a subscription was rolled back, hashes are cached only for topics that exist and
-//!   have a group.
+//!   have a subscribed group.
 //! - TH-6: the index from topics to groups is the inverse of the index from groups to topics.
-//! - TH-7: a heartbeat after a change either bumps the epoch by one, with another hash, or leaves
-//!   epoch and hash alone.
-//! - TH-8: after a heartbeat that refreshed, the metadata has not expired, up to the deadline.
+//! - TH-7: a heartbeat after a change either bumps the epoch by one and changes the hash, or
+//!   changes neither.
+//! - TH-8: after a heartbeat that refreshed, the metadata does not expire before the deadline.
 //! - TH-9: after a bump was rolled back the metadata is expired, until the hash is recomputed.
 //! - TH-10: the first refresh of a loaded group bumps the epoch only if the image has changed since
 //!   its record was written.
@@ -56,14 +56,14 @@ proptest! {
             for (name, _) in driver.subscriptions.topic_hashes() {
                 prop_assert!(driver.image.topic_by_name(name).is_some());
                 let has_group = driver.subscriptions.groups(name).next().is_some();
-                prop_assert!(has_group || driver.has_failed, "{}", name);
+                prop_assert!(has_group || driver.has_rolled_back, "{}", name);
             }
             Ok(())
         })?;
     }
 
     #[test]
-    fn th_6_groups_by_topics_mirror_topics_by_groups(operations in operations()) {
+    fn th_6_the_topic_index_is_the_inverse_of_the_group_index(operations in operations()) {
         run(&operations, |_, _, driver| {
             for name in NAMES {
                 let expected = GROUPS.iter().copied().filter(|group| driver.names(group).any(|it| it == name));
@@ -84,7 +84,7 @@ proptest! {
     }
 
     #[test]
-    fn th_7_a_heartbeat_bumps_once_with_another_hash_or_leaves_all_alone(operations in operations()) {
+    fn th_7_a_heartbeat_changes_both_epoch_and_hash_or_neither(operations in operations()) {
         run(&operations, |before, outcome, driver| {
             let StepOutcome::Refreshed { group, change, update, failed: false } = outcome else { return Ok(()) };
             let Some(old) = before.groups.get(group) else { return Ok(()) };
@@ -192,7 +192,7 @@ proptest! {
             for group in GROUPS {
                 let mut names = driver.names(group);
                 let differs = names.any(|name| reference::topic_hash(&before.image, name) != reference::topic_hash(&driver.image, name));
-                prop_assert!(!differs || once.contains(group), "{} was not named", group);
+                prop_assert!(!differs || once.contains(group), "{} was not returned", group);
             }
             Ok(())
         })?;

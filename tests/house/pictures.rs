@@ -1,7 +1,8 @@
-//! The pictures in the docs are drawn from the tables against which the code is tested.
+//! The state diagrams in the docs are generated from the transition tables against which the code
+//! is tested.
 //!
-//! Each is a file in `docs/pictures`, which a module includes into its docs.
-//! `DRAW=1 cargo test --test house pictures` redraws them.
+//! Each diagram is a file in `docs/pictures`, which a module includes into its docs. `DRAW=1 cargo
+//! test --test house pictures` regenerates them.
 
 use super::diagram::{Transition, draw};
 use kafka_coordination::topology::{
@@ -12,28 +13,28 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-/// Compares a picture in the docs with the drawing of a table.
+/// Asserts that the file `name` in `docs/pictures` equals the generated `picture`.
 fn assert_picture_is_current(name: &str, picture: &str) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/pictures").join(name);
     if std::env::var_os("DRAW").is_some() {
         fs::write(&path, picture).unwrap();
     }
     let is_current = fs::read_to_string(path).is_ok_and(|drawn| drawn == picture);
-    assert!(is_current, "{name} is another picture now: DRAW=1 cargo test --test house pictures");
+    assert!(is_current, "{name} is out of date: DRAW=1 cargo test --test house pictures");
 }
 
 /// Returns the contents of the only file under `directory` that contains `line`.
 fn file_with(directory: &str, line: &str) -> String {
     let files = super::files(&Path::new(env!("CARGO_MANIFEST_DIR")).join(directory));
-    let mut texts = files.into_iter().map(|(_, text)| text).filter(|text| text.contains(line));
-    let text = texts.next().unwrap_or_else(|| panic!("{directory} has no {line}"));
+    let mut texts = files.into_iter().map(|(_, contents)| contents).filter(|contents| contents.contains(line));
+    let contents = texts.next().unwrap_or_else(|| panic!("{directory} has no {line}"));
     assert!(texts.next().is_none(), "{directory} has several {line}");
-    text
+    contents
 }
 
 /// The stored topology epoch of a streams group.
 #[test]
-fn stored_epochs() {
+fn the_stored_epoch_diagram_is_current() {
     const NOTE: &str = "The plugin is only called while the record says Uncertain.";
     let epoch = TopologyEpoch::new(1).unwrap();
     let name = |stored| match stored {
@@ -56,7 +57,7 @@ fn stored_epochs() {
             transitions.extend(next.map(|next| (name(stored), name(next), why)));
         };
         add(push, why);
-        // No call is made before the barrier is written.
+        // The plugin is not called before the `Uncertain` record is written.
         if stored == StoredEpoch::Uncertain {
             add(Some(after_set(belief, epoch)), "description stored");
             add(after_delete(belief), "description deleted");
@@ -69,7 +70,7 @@ fn stored_epochs() {
 
 /// The states of a replica, from the table of transitions that the simulation has to cover.
 #[test]
-fn epoch_states() {
+fn the_epoch_state_diagram_is_current() {
     const STATES: [&str; 6] =
         ["Unattached", "Prospective", "Candidate", "Leader", "Resigned", "Follower"];
     const NOTE: &str =
@@ -87,8 +88,8 @@ fn epoch_states() {
         ("Resigned", "Prospective", "only voter restarts"),
         ("Follower", "Prospective", "fetch time-out"),
     ];
-    let text = file_with("tests/simulation", "const CELLS:");
-    let table = text.split("const CELLS:").nth(1).unwrap().split("];").next().unwrap();
+    let contents = file_with("tests/simulation", "const CELLS:");
+    let table = contents.split("const CELLS:").nth(1).unwrap().split("];").next().unwrap();
     let cells = table.lines().filter_map(|line| {
         let cell = line.trim().strip_prefix("cell(")?.strip_suffix("),")?;
         let mut parts = cell.split(", ");
@@ -115,12 +116,12 @@ fn epoch_states() {
 
 /// The states of a partition in a fetch session, from the table in the docs of their enum.
 #[test]
-fn tracked_partitions() {
+fn the_tracked_partition_diagram_is_current() {
     const STATES: [&str; 4] = ["Clean", "CleanListed", "Due", "Marked"];
     const NOTE: &str = "In every state, a mark of the host makes a partition Marked.";
     const EVENTS: [&str; 4] = ["mark", "visit", "nothing left", "something left"];
-    let text = file_with("src/fetch", "enum TrackingState {");
-    let rows = text.lines().filter_map(|line| line.strip_prefix("/// | `"));
+    let contents = file_with("src/fetch", "enum TrackingState {");
+    let rows = contents.lines().filter_map(|line| line.strip_prefix("/// | `"));
     let mut transitions: Vec<Transition<'_>> = Vec::new();
     for row in rows {
         let cells: Vec<_> = row.split('|').map(|cell| cell.trim().trim_matches('`')).collect();

@@ -23,12 +23,12 @@ pub(crate) fn peer_response<T>(
 }
 
 /// The response of a voter that knows of no leader.
-pub(crate) fn voted(granted: bool, epoch: i32) -> Response {
+pub(crate) fn vote_response(granted: bool, epoch: i32) -> Response {
     Response::Vote(peer_response(ErrorCode::None, None, epoch, granted))
 }
 
 /// The response of a leader to a fetch.
-pub(crate) fn fetched(leader_id: i32, epoch: i32, body: FetchedRecords<Vec<LogBatch>>) -> Response {
+pub(crate) fn fetch_response(leader_id: i32, epoch: i32, body: FetchedRecords<Vec<LogBatch>>) -> Response {
     Response::Fetch(peer_response(ErrorCode::None, Some(leader_id), epoch, body))
 }
 
@@ -71,7 +71,7 @@ impl Host {
         self.replica.leader_id()
     }
 
-    /// The election states that were persisted since the last poll.
+    /// The persisted election states in `self.effects`.
     pub(crate) fn persisted(&self) -> Vec<&ElectionState> {
         let persisted = self.effects.iter().filter_map(|effect| match effect {
             ReplicaEffect::Persist(persist) => Some(&persist.election),
@@ -80,7 +80,7 @@ impl Host {
         persisted.collect()
     }
 
-    /// The leader changes that the state machine was notified of since the last poll.
+    /// The leader change notifications in `self.effects`, as leader id and epoch.
     pub(crate) fn leader_changes(&self) -> Vec<(Option<i32>, i32)> {
         let reported = self.effects.iter().filter_map(|effect| match effect {
             ReplicaEffect::LeaderChanged { leader_id, epoch } => Some((*leader_id, *epoch)),
@@ -89,7 +89,7 @@ impl Host {
         reported.collect()
     }
 
-    /// The offset ranges that were delivered to the state machine since the last poll.
+    /// The offset ranges that `self.effects` delivers to the state machine.
     pub(crate) fn delivered(&self) -> Vec<(i64, i64)> {
         let delivered = self.effects.iter().filter_map(|effect| match effect {
             ReplicaEffect::Deliver { from, to } => Some((*from, *to)),
@@ -98,7 +98,7 @@ impl Host {
         delivered.collect()
     }
 
-    /// The requests that were sent since the last poll, with their destinations.
+    /// The requests in `self.effects`, with their destinations.
     pub(crate) fn requests(&self) -> Vec<(i32, &Request)> {
         let sent = self.effects.iter().filter_map(|effect| match effect {
             ReplicaEffect::Send { to, request, .. } => Some((to.id, request)),
@@ -107,7 +107,7 @@ impl Host {
         sent.collect()
     }
 
-    /// The only response since the last poll.
+    /// The only response in `self.effects`.
     pub(crate) fn reply(&self) -> &Reply {
         let replies = self.effects.iter().filter_map(|effect| match effect {
             ReplicaEffect::Reply { reply, .. } => Some(reply),
@@ -122,13 +122,13 @@ impl Host {
         self.effects.clear();
         self.handle_vote_request(request);
         match self.reply() {
-            Reply::Vote(response) => response.partition.clone().expect("it is about the partition"),
+            Reply::Vote(response) => response.partition.clone().expect("has a partition"),
             reply => panic!("{reply:?}"),
         }
     }
 
     /// Sends a vote request from replica `id`. Returns whether the vote is granted.
-    pub(crate) fn grants(
+    pub(crate) fn grants_vote(
         &mut self,
         id: i32,
         epoch: i32,
@@ -170,7 +170,7 @@ impl Host {
         });
         let responses: Vec<_> = responses.collect();
         let [response] = responses[..] else { panic!("{responses:?}") };
-        response.partition.clone().expect("it is about the partition")
+        response.partition.clone().expect("has a partition")
     }
 
     /// Replica `leader_id` sends `EndQuorumEpoch` with these preferred successors.
@@ -192,19 +192,20 @@ impl Host {
         self.execute_effects();
         match self.reply() {
             Reply::EndQuorumEpoch(response) => {
-                response.partition.clone().expect("it is about the partition")
+                response.partition.clone().expect("has a partition")
             }
             reply => panic!("{reply:?}"),
         }
     }
 
     /// A peer fetches from a batch boundary. Returns the immediate responses.
-    pub(crate) fn serve(&mut self, request: &FetchRecordsRequest) -> Vec<Reply> {
-        self.serve_within(request, request.log_end.offset)
+    pub(crate) fn serve_fetch(&mut self, request: &FetchRecordsRequest) -> Vec<Reply> {
+        self.serve_fetch_in_batch(request, request.log_end.offset)
     }
 
-    /// Like [`serve`](Self::serve), but the batch that contains the fetch offset starts at `base`.
-    pub(crate) fn serve_within(&mut self, request: &FetchRecordsRequest, base: i64) -> Vec<Reply> {
+    /// Like [`serve_fetch`](Self::serve_fetch), but the batch that contains the fetch offset starts
+    /// at `base`.
+    pub(crate) fn serve_fetch_in_batch(&mut self, request: &FetchRecordsRequest, base: i64) -> Vec<Reply> {
         self.effects.clear();
         let id = self.request_id();
         let (random, now) = (&mut ZeroRandom, self.now);
@@ -217,16 +218,16 @@ impl Host {
         replies.collect()
     }
 
-    /// Wins an election with the votes of `voters`, and writes the start of its epoch.
+    /// Wins an election with the votes of `voters`, and appends the first batch of the new epoch.
     pub(crate) fn elect(&mut self, voters: &[i32]) {
-        self.after(1_000);
+        self.advance(1_000);
         for role in [ReplicaRole::Prospective, ReplicaRole::Candidate] {
             assert_eq!(self.role_and_epoch().0, role);
             self.tick();
             let epoch = self.role_and_epoch().1;
             for (correlation, to, _) in self.sent() {
                 if self.role_and_epoch().0 == role && voters.contains(&to.id) {
-                    self.respond(correlation, voted(true, epoch));
+                    self.respond(correlation, vote_response(true, epoch));
                 }
             }
         }
@@ -249,22 +250,21 @@ impl Host {
         self.tick();
         let (correlation, to, _) = self.only_sent();
         assert_eq!(to.id, leader_id);
-        self.respond(correlation, fetched(leader_id, epoch, body));
+        self.respond(correlation, fetch_response(leader_id, epoch, body));
     }
 }
 
-/// Replica 1 with ten records of epoch 4, which starts with this election state in a quorum of
-/// these voters.
+/// Starts replica 1 with ten records of epoch 4, this election state and these voters.
 pub(crate) fn start_with(election: ElectionState, voters: &[i32]) -> Host {
     Host::start(config(), storage(voters, &[(9, 4)], election))
 }
 
 /// The election state of a replica whose leader in epoch 5 is `leader_id`.
 pub(crate) fn led_by(leader_id: i32) -> ElectionState {
-    ElectionState::with_elected_leader(5, leader_id, None, []).expect("an id")
+    ElectionState::with_elected_leader(5, leader_id, None, []).expect("valid id")
 }
 
 /// The election state of a replica that has voted for `id` in epoch 5.
 pub(crate) fn voted_for(id: i32) -> ElectionState {
-    ElectionState::with_voted_candidate(5, key(id), []).expect("an id")
+    ElectionState::with_voted_candidate(5, key(id), []).expect("valid id")
 }

@@ -1,18 +1,18 @@
 //! The model of a quorum and its actions: elections, fetches, voter changes and crashes.
 
 use crate::replica::{Change, Log, Replica};
-use crate::universe::{REPLICAS, voter_set};
+use crate::fixtures::{REPLICAS, voter_set};
 use stateright::{Model, Property};
 use std::hash::{Hash, Hasher};
 
-/// The bounds of the model, and the fault that is planted in it.
+/// The bounds of the model, and the safety rule that its leaders omit, if any.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Bounds {
-    /// Replicas: at most five.
+    /// The number of replicas, at most five.
     pub(crate) replicas: usize,
     /// The number of initial voters.
     pub(crate) voters: usize,
-    /// The last epoch that an election may start, from 1 on.
+    /// The highest epoch that an election may start. The first is epoch 1.
     pub(crate) epochs: u8,
     /// The number of changes that leaders accept.
     pub(crate) requests: u8,
@@ -28,7 +28,7 @@ pub(crate) enum Fault {
     /// A leader changes voters while the latest voter set is uncommitted.
     ChangesUncommittedVoters,
     /// A record that is queued when its change times out is no longer tracked.
-    ForgetsQueuedRecords,
+    IgnoresQueuedRecords,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -44,30 +44,30 @@ pub(crate) struct Quorum {
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Action {
-    /// A candidate is elected by these voters. The previous leader, here or in an older epoch, has
-    /// crashed or resigns, and forgets all but its log.
+    /// The voters in the bit mask `granting` elect a candidate. A leader among them has crashed or
+    /// resigns, and loses its leader state but not its log.
     Elect { candidate: usize, granting: u8 },
     /// A replica fetches all records that it lacks, and the leader learns its new end offset.
     Fetch { replica: usize, leader: usize },
-    /// A leader accepts a change, and a new voter has caught up with it.
+    /// A leader accepts a voter change. A voter to be added first catches up with the leader.
     Change { leader: usize, change: Change },
     /// A leader appends its queued `VotersRecord`.
-    Write { leader: usize },
+    AppendQueued { leader: usize },
     /// A leader's change times out.
-    Expire { leader: usize },
+    TimeOut { leader: usize },
 }
 
 impl Quorum {
     pub(crate) fn leaders(&self) -> impl Iterator<Item = (usize, &Replica)> {
-        self.replicas.iter().enumerate().filter(|(_, replica)| replica.leading.is_some())
+        self.replicas.iter().enumerate().filter(|(_, replica)| replica.leader_state.is_some())
     }
 
     /// Extends the committed prefix, and flags a commit that conflicts with it.
     fn record_commits(&mut self) {
         for replica in &self.replicas {
-            let Some(leading) = &replica.leading else { continue };
-            let Some(mark) = leading.leader.high_watermark() else { continue };
-            let committed = &replica.log[..usize::try_from(mark).unwrap()];
+            let Some(leader_state) = &replica.leader_state else { continue };
+            let Some(high_watermark) = leader_state.leader.high_watermark() else { continue };
+            let committed = &replica.log[..usize::try_from(high_watermark).unwrap()];
             let common = committed.len().min(self.committed.len());
             self.has_lost_commit |= committed[..common] != self.committed[..common];
             if committed.len() > self.committed.len() {
@@ -96,15 +96,16 @@ impl Model for Bounds {
             self.elections(state, candidate, actions);
         }
         for (leader, replica) in state.leaders() {
-            let leading = replica.leading.as_ref().unwrap();
-            if leading.queued.is_some() {
+            let leader_state = replica.leader_state.as_ref().unwrap();
+            if leader_state.queued.is_some() {
                 // A timeout after the append makes no difference: the uncommitted record blocks the
                 // next change.
-                actions.extend([Action::Expire { leader }, Action::Write { leader }]);
+                actions.extend([Action::TimeOut { leader }, Action::AppendQueued { leader }]);
             }
             let (_, voters) = replica.voters();
             for other in (0..self.replicas).filter(|&other| other != leader) {
-                // Others follow as well, but their progress does not count.
+                // Replicas that are voters in neither log fetch too, but their progress does not
+                // count.
                 if (voters | state.replicas[other].voters().1) >> other & 1 == 1 {
                     actions.push(Action::Fetch { replica: other, leader });
                 }
@@ -126,11 +127,11 @@ impl Model for Bounds {
                 let epoch = next_epoch(&state, granting);
                 for id in members(granting) {
                     state.replicas[id].epoch = epoch;
-                    state.replicas[id].leading = None;
+                    state.replicas[id].leader_state = None;
                 }
                 let candidate_log = &state.replicas[candidate].log;
                 state.has_lost_commit |= !candidate_log.starts_with(&state.committed);
-                state.replicas[candidate].lead(candidate, epoch);
+                state.replicas[candidate].become_leader(candidate, epoch);
             }
             Action::Fetch { replica, leader } => {
                 if !fetch(&mut state.replicas, replica, leader) {
@@ -140,7 +141,7 @@ impl Model for Bounds {
             Action::Change { leader, change } => {
                 let (Change::Add(id) | Change::Remove(id)) = change;
                 if let Change::Add(_) = change {
-                    // It has caught up, if it is not in a later epoch.
+                    // The new voter catches up, unless it is in a later epoch.
                     fetch(&mut state.replicas, id, leader);
                 }
                 if !self.change(&mut state, leader, change) {
@@ -148,9 +149,9 @@ impl Model for Bounds {
                 }
                 state.requests += 1;
             }
-            Action::Write { leader } => state.replicas[leader].write(),
-            Action::Expire { leader } => {
-                if !state.replicas[leader].expire() {
+            Action::AppendQueued { leader } => state.replicas[leader].append_queued(),
+            Action::TimeOut { leader } => {
+                if !state.replicas[leader].time_out() {
                     return None;
                 }
             }
@@ -191,7 +192,7 @@ impl Bounds {
         let replica = &mut state.replicas[leader];
         match self.fault {
             Fault::None => replica.change(change),
-            _ => replica.change_without(self.fault, change, &state.committed),
+            _ => replica.change_with_fault(self.fault, change, &state.committed),
         }
     }
 }
@@ -220,12 +221,12 @@ fn fetch(replicas: &mut [Replica], replica: usize, leader: usize) -> bool {
     }
     let before = follower.clone();
     if follower.epoch < epoch {
-        follower.leading = None;
+        follower.leader_state = None;
         follower.epoch = epoch;
     }
     follower.log = log;
     let is_changed = before != *follower;
-    let known = replicas[leader].known_end(replica);
+    let known = replicas[leader].known_end_offset(replica);
     replicas[leader].fetched(replica, end);
     is_changed || known != Some(end)
 }

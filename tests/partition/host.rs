@@ -1,4 +1,5 @@
-//! Broker 1 with one partition, whose replicas are 1, 2 and 3.
+//! The test host: the replica manager of broker 1, with one partition whose replicas are 1, 2 and
+//! 3.
 
 use kafka_coordination::partition::{
     AcceptedIsr, Acks, AlterPartitionRequest, BrokerState, Effect, FetchRead, FetchedBatch,
@@ -40,7 +41,7 @@ impl Host {
     }
 
     /// Applies a partition registration. `epochs` is the leader epoch and the partition epoch.
-    pub(crate) fn register(&mut self, leader: i32, epochs: (i32, i32), isr: &[i32]) {
+    pub(crate) fn apply_registration(&mut self, leader: i32, epochs: (i32, i32), isr: &[i32]) {
         let registration = registration(leader, epochs, isr);
         let _ = self.manager.apply_registration(self.key, &registration, self.now).unwrap();
     }
@@ -51,13 +52,13 @@ impl Host {
         self.manager.appended(append, last_offset, self.now).unwrap();
     }
 
-    /// A follower fetches from `offset`.
+    /// Serves a fetch of this follower from `offset`.
     pub(crate) fn fetch(&mut self, replica_id: i32, offset: i64) -> FetchRead {
         self.manager.follower_fetch(self.key, &fetch(replica_id, offset), self.now).unwrap()
     }
 
     /// Runs one fetch of this broker from its leader, and executes the resulting log operation.
-    pub(crate) fn follow(
+    pub(crate) fn fetch_from_leader(
         &mut self,
         response: FetchedPartition,
         batches: &[FetchedBatch],
@@ -80,14 +81,15 @@ impl Host {
         self.manager.handle_timeout(self.now);
     }
 
-    /// The `AlterPartition` request that was sent since the last call.
+    /// Returns the `AlterPartition` request that was sent since the last call.
     pub(crate) fn proposal(&mut self) -> Option<AlterPartitionRequest> {
         self.poll();
         self.proposal.take()
     }
 
-    /// The controller responds to the proposal, with its new partition epoch or an error.
-    pub(crate) fn controller_responds(&mut self, result: Result<i32, ErrorCode>) {
+    /// Delivers the controller's response to the ISR proposal: the new partition epoch, or an
+    /// error.
+    pub(crate) fn respond_to_proposal(&mut self, result: Result<i32, ErrorCode>) {
         let request = self.proposal().unwrap();
         let proposal = &request.partitions[0];
         let result = result.map(|partition_epoch| AcceptedIsr {
@@ -98,15 +100,15 @@ impl Host {
         self.manager.handle_alter_partition_response(request.id, [(ID, result)], self.now);
     }
 
-    /// The controller accepts the proposal, if there is one. Returns it.
+    /// Accepts the pending ISR proposal as the controller would, and returns it, if there is one.
     pub(crate) fn accept_proposal(&mut self) -> Option<AlterPartitionRequest> {
         self.poll();
         let request = self.proposal.clone()?;
-        self.controller_responds(Ok(self.partition().partition_epoch() + 1));
+        self.respond_to_proposal(Ok(self.partition().partition_epoch() + 1));
         Some(request)
     }
 
-    /// The errors of the delayed operations that have completed since the last call.
+    /// Returns the error codes of the delayed operations that have completed since the last call.
     pub(crate) fn responses(&mut self) -> Vec<ErrorCode> {
         self.poll();
         std::mem::take(&mut self.responses)

@@ -1,5 +1,5 @@
-//! A minimal partition log: batches are written at their own offsets, and their verdict is
-//! returned.
+//! A minimal partition log around a `ProducerStates`. It appends each batch at the offsets that the
+//! batch has, and returns the result of its validation.
 
 use kafka_coordination::producer::{
     BatchWindow, CompletedTransaction, Content, EndMarker, EpochBump, Guard, MarkerKind, Origin,
@@ -8,19 +8,19 @@ use kafka_coordination::producer::{
 };
 use kafka_coordination::{ErrorCode, Timestamp};
 
-/// The outcome of a batch.
+/// The result of appending a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AppendOutcome {
     Accepted,
     /// With the first and last offset of the original batch.
     Duplicate(i64, i64),
-    Refused(ErrorCode),
+    Rejected(ErrorCode),
 }
 
 pub(crate) const OUT_OF_ORDER: AppendOutcome =
-    AppendOutcome::Refused(ErrorCode::OutOfOrderSequenceNumber);
-pub(crate) const FENCED: AppendOutcome = AppendOutcome::Refused(ErrorCode::InvalidProducerEpoch);
-pub(crate) const INVALID_STATE: AppendOutcome = AppendOutcome::Refused(ErrorCode::InvalidTxnState);
+    AppendOutcome::Rejected(ErrorCode::OutOfOrderSequenceNumber);
+pub(crate) const FENCED: AppendOutcome = AppendOutcome::Rejected(ErrorCode::InvalidProducerEpoch);
+pub(crate) const INVALID_STATE: AppendOutcome = AppendOutcome::Rejected(ErrorCode::InvalidTxnState);
 
 pub(crate) struct Log {
     pub(crate) states: ProducerStates,
@@ -33,12 +33,12 @@ impl Log {
     }
 
     /// A log with transaction verification off.
-    pub(crate) fn unverified() -> Self {
+    pub(crate) fn without_verification() -> Self {
         Self::new(ProducerConfig::default().with_verification(Verify::Off))
     }
 
-    /// Like `unverified`, with a limit on the number of producers.
-    pub(crate) fn bounded(producers: u32) -> Self {
+    /// Like `without_verification`, with a limit on the number of producers.
+    pub(crate) fn with_max_producers(producers: u32) -> Self {
         let config = ProducerConfig::default().with_verification(Verify::Off);
         Self::new(config.with_producers_max(producers).unwrap())
     }
@@ -71,18 +71,18 @@ impl Log {
             Ok(ProducerVerdict::Duplicate(known)) => {
                 AppendOutcome::Duplicate(known.first_offset(), known.last_offset)
             }
-            Err(error) => AppendOutcome::Refused(error.code()),
+            Err(error) => AppendOutcome::Rejected(error.code()),
         };
         drop(append);
         assert_eq!(before, self.states.export(), "{append_outcome:?} changes nothing");
         append_outcome
     }
 
-    pub(crate) fn client(&mut self, batch: &ProducerBatch) -> AppendOutcome {
+    pub(crate) fn append_from_client(&mut self, batch: &ProducerBatch) -> AppendOutcome {
         self.append(Origin::Client, None, batch)
     }
 
-    pub(crate) fn replicated(&mut self, batch: &ProducerBatch) -> AppendOutcome {
+    pub(crate) fn append_as_follower(&mut self, batch: &ProducerBatch) -> AppendOutcome {
         self.append(Origin::Replication, None, batch)
     }
 
@@ -107,7 +107,8 @@ impl Log {
         started.unwrap().unwrap()
     }
 
-    /// Confirms the completed transactions. Returns each with its last stable offset.
+    /// Confirms the completed transactions, as Kafka's `completeTxn` does. Returns each with its
+    /// last stable offset.
     pub(crate) fn confirm(&mut self) -> Vec<(CompletedTransaction, i64)> {
         let mut ended = Vec::new();
         while let Some(completed) = self.states.next_completed() {
@@ -133,7 +134,7 @@ impl Log {
     }
 }
 
-/// A batch of a producer and epoch with the sequences `first..=last` at that offset.
+/// Returns a data batch with the sequences `first..=last` and the base offset `offset`.
 pub(crate) fn data(producer: i64, epoch: i16, first: i32, last: i32, offset: i64) -> ProducerBatch {
     ProducerBatch {
         producer_id: producer,
@@ -159,7 +160,7 @@ pub(crate) fn transactional(batch: ProducerBatch) -> ProducerBatch {
 }
 
 /// Sets the max timestamp of a data batch.
-pub(crate) fn timed(batch: ProducerBatch, timestamp: i64) -> ProducerBatch {
+pub(crate) fn with_timestamp(batch: ProducerBatch, timestamp: i64) -> ProducerBatch {
     let Content::Data { base_sequence, is_transactional, .. } = batch.content else {
         panic!("no data: {batch:?}");
     };
@@ -189,7 +190,7 @@ pub(crate) fn marker(
 }
 
 /// A control batch whose marker record was removed by compaction.
-pub(crate) fn emptied(producer: i64, epoch: i16, offset: i64) -> ProducerBatch {
+pub(crate) fn emptied_marker(producer: i64, epoch: i16, offset: i64) -> ProducerBatch {
     let max_timestamp = Timestamp::from_millis(-1);
     let content = Content::EmptiedMarker { max_timestamp };
     ProducerBatch { content, ..data(producer, epoch, 0, 0, offset) }

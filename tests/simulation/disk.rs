@@ -186,7 +186,7 @@ impl Disk {
         let latest = self.snapshots.last_key_value();
         let mut from = 0;
         if let Some((id, snapshot)) = latest.filter(|(id, _)| id.offset >= self.start_offset) {
-            // Where the log and the snapshot overlap, the log is read.
+            // The log is read from the snapshot's end offset on.
             from = id.offset;
             control.load_snapshot(from, snapshot.control.iter().cloned()).expect("it is valid");
         }
@@ -199,8 +199,8 @@ impl Disk {
             if batch.base_offset < from {
                 continue;
             }
-            let is_overlooked = fault == Some(Fault::StaleVoters) && last_voters == Some(index);
-            let records = control_records(batch).filter(|_| !is_overlooked);
+            let is_skipped = fault == Some(Fault::StaleVoters) && last_voters == Some(index);
+            let records = control_records(batch).filter(|_| !is_skipped);
             let read = match records {
                 Some(records) => control.on_control_batch(batch.base_offset, records),
                 None => control.on_data(batch.base_offset, batch.last_offset),

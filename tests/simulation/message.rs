@@ -1,6 +1,6 @@
 //! Passes requests to a replica, and converts its replies to responses.
 
-use crate::bug::high_watermark_by_count;
+use crate::faulty_replica::high_watermark_by_count;
 use crate::disk::control_records;
 use crate::fault::Fault;
 use crate::node::{LISTENER, Node, Release};
@@ -46,7 +46,7 @@ pub(crate) fn deliver(
     let (behaves_like_kafka, rejects_pre_votes) =
         (node.behaves_like_kafka(), node.rejects_pre_votes());
     let random = &mut node.random;
-    let replica = node.replica.as_mut().expect("it is up");
+    let replica = node.replica.as_mut().expect("node is up");
     match request {
         Request::Vote(vote) => {
             let mut vote = vote.clone();
@@ -164,26 +164,26 @@ pub(crate) fn inject_error(response: &mut Response, rng: &mut Rng) {
         ErrorCode::UnknownServerError,
         ErrorCode::UnsupportedVersion,
     ];
-    fn fails<T>(result: &mut Answer<T>, reason: ErrorCode, is_whole: bool) {
-        match result.partition.as_mut().filter(|_| !is_whole) {
+    fn set_error<T>(result: &mut Answer<T>, reason: ErrorCode, is_top_level: bool) {
+        match result.partition.as_mut().filter(|_| !is_top_level) {
             Some(partition) => partition.error = reason,
             None => *result = Answer::failed(reason),
         }
     }
-    let (reason, is_whole) = (REASONS[rng.below(REASONS.len())], rng.happens(300));
+    let (reason, is_top_level) = (REASONS[rng.below(REASONS.len())], rng.chance(300));
     match response {
-        Response::Vote(result) => fails(result, reason, is_whole),
+        Response::Vote(result) => set_error(result, reason, is_top_level),
         Response::BeginQuorumEpoch(result) | Response::EndQuorumEpoch(result) => {
-            fails(result, reason, is_whole);
+            set_error(result, reason, is_top_level);
         }
-        Response::Fetch(result) => fails(result, reason, is_whole),
-        Response::FetchSnapshot(result) => fails(result, reason, is_whole),
+        Response::Fetch(result) => set_error(result, reason, is_top_level),
+        Response::FetchSnapshot(result) => set_error(result, reason, is_top_level),
         Response::UpdateVoter { error, .. } => *error = reason,
         _ => {}
     }
 }
 
-/// An encoded batch.
+/// Returns the batch in encoded form, as a fetch response carries it.
 fn encoded(batch: &LogBatch) -> LogBatch {
     let bytes = match &batch.content {
         BatchContent::Records(values) => Bytes::from(values.concat()),
@@ -206,7 +206,7 @@ fn code(result: &Result<(), ChangeError>) -> ErrorCode {
     result.as_ref().map_or_else(ChangeError::code, |()| ErrorCode::None)
 }
 
-/// Converts a reply to a response, reading its records or snapshot bytes now.
+/// Converts a replica's `Reply` to a `Response`, by reading the records or snapshot bytes it names.
 pub(crate) fn response(
     node: &Node,
     request: &Request,
@@ -225,7 +225,7 @@ pub(crate) fn response(
         Reply::BeginQuorumEpoch(response) => Response::BeginQuorumEpoch(response),
         Reply::EndQuorumEpoch(response) => Response::EndQuorumEpoch(response),
         Reply::Fetch(response) => Response::Fetch(with_body(response, |body| {
-            // A response holds at most one to four batches.
+            // A response holds a random maximum of one to four batches.
             let capacity = 1 + rng.below(4);
             let records = body.records.map_or_else(Vec::new, |read| {
                 let log = node.disk.log.iter().filter(|batch| batch.last_offset >= read.from);

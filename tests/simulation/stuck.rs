@@ -1,19 +1,19 @@
 //! The ways in which a fully connected cluster can be stuck.
 //!
-//! A leader that wrote its own removal and crashed before enough replicas had the record is not a
-//! voter according to its own log, so it starts no election. It votes like every replica, but not
-//! for a shorter log than its own, and all other logs are shorter. If the others need its vote, no
-//! leader is elected.
+//! 1. A leader appended its own removal, and crashed before enough replicas had the record. It is
+//!    not a voter according to its own log, so it starts no election. It grants no vote to a
+//!    shorter log, and all other logs are shorter. If the others need its vote, no leader is
+//!    elected.
 //!
-//! Or a leader is permanently gone after it has added a Kafka replica as a voter, and that replica
-//! has not fetched the `VotersRecord`. The replica stays an observer: it starts no election, and
-//! grants no pre-vote because it has fetched from that leader (KIP-996). The crate's observer
-//! grants pre-votes after a fetch timeout.
+//! 2. A leader is permanently gone after it has added a Kafka replica as a voter, and that replica
+//!    has not fetched the `VotersRecord`. The replica stays an observer: it starts no election, and
+//!    grants no pre-vote because it has fetched from that leader (KIP-996). The crate's observer
+//!    grants pre-votes after a fetch timeout.
 //!
-//! Or a Kafka replica is the leader while other replicas are in later epochs: a removed voter that
-//! does not know of its removal starts elections, and raises the epoch of the replicas that get its
-//! requests. If none of them is among the leader's voters, the leader never learns these epochs,
-//! and rejects their fetches. The crate's leader moves to a later epoch in this case.
+//! 3. A Kafka replica is the leader while other replicas are in later epochs: a removed voter that
+//!    does not know of its removal starts elections, and raises the epoch of the replicas that get
+//!    its requests. If none of them is among the leader's voters, the leader never learns these
+//!    epochs, and rejects their fetches. The crate's leader moves to a later epoch in this case.
 
 use crate::node::Node;
 use kafka_coordination::kraft::log::OffsetAndEpoch;
@@ -54,7 +54,7 @@ impl<'a> Candidacy<'a> {
     }
 
     /// Whether it would be elected if it had not removed itself.
-    fn is_kept_out_by_its_removal(&self, all: &[Self]) -> bool {
+    fn is_unelectable_due_to_removal(&self, all: &[Self]) -> bool {
         let removed = self.before.and_then(|before| before.remove_voter(&self.key).ok());
         removed.as_ref() == Some(self.voters)
             && self.before.is_some_and(|before| self.is_electable_by(before, all))
@@ -71,7 +71,7 @@ pub(crate) enum Stuck {
     PreVotesRejected(Vec<usize>),
     /// These nodes are in later epochs than the leader, a Kafka node that never learns of those
     /// epochs.
-    LeftBehind(Vec<usize>),
+    AheadOfLeaderEpoch(Vec<usize>),
 }
 
 /// Why a cluster is stuck; `None` if it is not, or if a replica is down.
@@ -82,7 +82,7 @@ pub(crate) fn why_stuck(nodes: &[Node]) -> Option<Stuck> {
     let leads = |(_, replica): &&(&Node, &Replica)| replica.role() == ReplicaRole::Leader;
     match replicas.iter().filter(leads).max_by_key(|(_, replica)| replica.epoch()) {
         Some((node, leader)) if node.behaves_like_kafka() => {
-            left_behind(leader, &replicas).map(Stuck::LeftBehind)
+            ahead_of_leader_epoch(leader, &replicas).map(Stuck::AheadOfLeaderEpoch)
         }
         Some(_) => None,
         None => without_leader(&replicas),
@@ -104,15 +104,15 @@ fn without_leader(replicas: &[(&Node, &Replica)]) -> Option<Stuck> {
             .then(|| Stuck::PreVotesRejected(rejecting.iter().map(|it| it.index).collect()));
     }
     let removed =
-        all.iter().filter(|it| it.is_kept_out_by_its_removal(&all)).max_by_key(|it| it.end)?;
-    // Observers may have fetched more from it, which does not count.
+        all.iter().filter(|it| it.is_unelectable_due_to_removal(&all)).max_by_key(|it| it.end)?;
+    // Observers may have longer logs, which does not matter: they start no election.
     let is_longest = !all.iter().any(|it| it.is_voter() && it.end >= removed.end);
     is_longest.then_some(Stuck::Removed(removed.index))
 }
 
 /// The nodes that are in later epochs than the leader. `None` if one of them, or a receiver of
 /// their vote requests, is among the leader's voters, since the leader would then learn the epoch.
-fn left_behind(leader: &Replica, replicas: &[(&Node, &Replica)]) -> Option<Vec<usize>> {
+fn ahead_of_leader_epoch(leader: &Replica, replicas: &[(&Node, &Replica)]) -> Option<Vec<usize>> {
     let is_later = |replica: &Replica| replica.epoch() > leader.epoch();
     let later: Vec<_> = replicas.iter().filter(|(_, replica)| is_later(replica)).collect();
     let is_in_later_epoch = |key: &ReplicaKey| later.iter().any(|(node, _)| node.key() == *key);

@@ -12,13 +12,13 @@ pub(crate) const GROUPS: [&str; 3] = ["a", "b", "c"];
 /// The first `StreamsGroupHeartbeat` version whose response can request a description.
 const VERSION: i16 = 1;
 
-/// An index into [`GROUPS`], and whether the member is the second of two.
+/// An index into [`GROUPS`], and whether the member is `n` instead of `m`.
 type GroupAndMember = (usize, bool);
 
 #[derive(Clone, Debug)]
 pub(crate) enum Step {
     Join(GroupAndMember, i32),
-    Stay(GroupAndMember),
+    Heartbeat(GroupAndMember),
     Leave(GroupAndMember),
     Push(GroupAndMember, i32),
     ClassicJoin(usize),
@@ -26,17 +26,22 @@ pub(crate) enum Step {
     Cleanup,
     ExpireGroups,
     EndCall(usize, Behaviour),
-    LandZombie(usize),
+    /// A call that the manager no longer waits for takes effect at the plugin.
+    ApplyZombieCall(usize),
     FailAppend(ErrorCode),
     CommitsAtOnce(bool),
     Commit,
     Advance(i64),
+    /// Handles the timeouts that are due.
     Tick,
-    Miss(usize, i32),
+    /// A get call for this group and topology epoch finds no description.
+    GetFindsNothing(usize, i32),
     Unload,
     Load,
+    /// Crashes and restarts the broker. If `true`, the uncommitted records survive.
     Restart(bool),
-    Plugin(Behaviour, Behaviour),
+    /// Sets how the plugin handles the next set calls and delete calls.
+    SetPluginBehaviour(Behaviour, Behaviour),
 }
 
 fn behaviour() -> impl Strategy<Value = Behaviour> {
@@ -69,7 +74,7 @@ fn step() -> impl Strategy<Value = Step> {
     let at = || (0..GROUPS.len(), any::<bool>());
     prop_oneof![
         6 => (at(), 5..7).prop_map(|(at, epoch)| Step::Join(at, epoch)),
-        2 => at().prop_map(Step::Stay),
+        2 => at().prop_map(Step::Heartbeat),
         5 => at().prop_map(Step::Leave),
         8 => (at(), 4..7).prop_map(|(at, epoch)| Step::Push(at, epoch)),
         3 => (0..GROUPS.len()).prop_map(Step::ClassicJoin),
@@ -77,17 +82,17 @@ fn step() -> impl Strategy<Value = Step> {
         4 => Just(Step::Cleanup),
         3 => Just(Step::ExpireGroups),
         8 => (0..4_usize, ending()).prop_map(|(at, ending)| Step::EndCall(at, ending)),
-        2 => (0..2_usize).prop_map(Step::LandZombie),
+        2 => (0..2_usize).prop_map(Step::ApplyZombieCall),
         1 => log_error().prop_map(Step::FailAppend),
         1 => any::<bool>().prop_map(Step::CommitsAtOnce),
         6 => Just(Step::Commit),
         3 => (0..70_000_i64).prop_map(Step::Advance),
         3 => Just(Step::Tick),
-        1 => (0..GROUPS.len(), 4..7).prop_map(|(at, epoch)| Step::Miss(at, epoch)),
+        1 => (0..GROUPS.len(), 4..7).prop_map(|(at, epoch)| Step::GetFindsNothing(at, epoch)),
         1 => Just(Step::Unload),
         3 => Just(Step::Load),
         1 => any::<bool>().prop_map(Step::Restart),
-        2 => (behaviour(), behaviour()).prop_map(|(set, delete)| Step::Plugin(set, delete)),
+        2 => (behaviour(), behaviour()).prop_map(|(set, delete)| Step::SetPluginBehaviour(set, delete)),
     ]
 }
 
@@ -95,7 +100,7 @@ pub(crate) fn steps() -> impl Strategy<Value = Vec<Step>> {
     prop::collection::vec(step(), 0..60)
 }
 
-/// A broker with a plugin that fences, and no groups.
+/// A broker without groups, whose plugin checks fencing tokens.
 pub(crate) fn broker() -> Broker {
     let plugin = Plugin::Present(Fencing::Tokens);
     let config = TopologyConfig::default().with_plugin(plugin).with_call_timeout_ms(50_000);
@@ -111,14 +116,14 @@ pub(crate) fn broker_of(groups: &[(&str, Group)]) -> Broker {
 }
 
 /// Executes a step. Its requests use `step_index` as their id.
-pub(crate) fn act(broker: &mut Broker, step_index: u32, step: &Step) {
+pub(crate) fn execute_step(broker: &mut Broker, step_index: u32, step: &Step) {
     let member = |is_second: bool| if is_second { "n" } else { "m" };
     match step {
         Step::Join((at, second), epoch) => {
             let topology = TopologyEpoch::new(*epoch);
             broker.heartbeat(step_index, GROUPS[*at], member(*second), 0, VERSION, topology);
         }
-        Step::Stay((at, second)) => {
+        Step::Heartbeat((at, second)) => {
             broker.heartbeat(step_index, GROUPS[*at], member(*second), 7, VERSION, None);
         }
         Step::Leave((at, second)) => {
@@ -133,13 +138,13 @@ pub(crate) fn act(broker: &mut Broker, step_index: u32, step: &Step) {
             broker.delete_groups(step_index, ids);
         }
         Step::Cleanup => broker.cleanup(step_index),
-        Step::ExpireGroups => broker.sweep(step_index),
+        Step::ExpireGroups => broker.expire_groups(step_index),
         Step::EndCall(at, ending) => {
             if let Some(&call) = broker.plugin.pending().get(*at) {
-                broker.end_call(call, *ending);
+                broker.complete_call(call, *ending);
             }
         }
-        Step::LandZombie(at) => broker.plugin.apply_zombie_call(*at),
+        Step::ApplyZombieCall(at) => broker.plugin.apply_zombie_call(*at),
         Step::FailAppend(error) => broker.log.errors.push_back(*error),
         Step::CommitsAtOnce(at_once) => {
             broker.log.commits_at_once = *at_once;
@@ -150,19 +155,19 @@ pub(crate) fn act(broker: &mut Broker, step_index: u32, step: &Step) {
         Step::Commit => broker.commit(),
         Step::Advance(ms) => broker.advance(*ms),
         Step::Tick => broker.tick(),
-        Step::Miss(at, epoch) => {
-            broker.miss(GROUPS[*at], TopologyEpoch::new(*epoch).unwrap());
+        Step::GetFindsNothing(at, epoch) => {
+            broker.report_missing_description(GROUPS[*at], TopologyEpoch::new(*epoch).unwrap());
         }
         Step::Unload if broker.is_loaded() => broker.unload(),
         Step::Load if !broker.is_loaded() => broker.load(),
         Step::Unload | Step::Load => {}
-        Step::Restart(keeps) => {
+        Step::Restart(keeps_uncommitted) => {
             if !broker.is_loaded() {
                 broker.load();
             }
-            broker.restart(*keeps);
+            broker.restart(*keeps_uncommitted);
         }
-        Step::Plugin(set, delete) => {
+        Step::SetPluginBehaviour(set, delete) => {
             broker.plugin.on_set = *set;
             broker.plugin.on_delete = *delete;
         }
@@ -181,6 +186,6 @@ pub(crate) fn complete_all(broker: &mut Broker) {
     loop {
         broker.commit();
         let Some(&call) = broker.plugin.pending().first() else { return };
-        broker.end_call(call, Behaviour::Success);
+        broker.complete_call(call, Behaviour::Success);
     }
 }

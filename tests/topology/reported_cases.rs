@@ -26,14 +26,14 @@ fn stored(broker: &Broker, group_id: &str) -> i32 {
     broker.log.latest.streams(group_id).unwrap().belief.stored.to_record()
 }
 
-/// Whether the description is requested from a new member.
+/// Joins a new member, and returns whether the response requests the description.
 fn requests_description(broker: &mut Broker, member_id: &str) -> bool {
     broker.heartbeat(99, "g", member_id, 0, 1, None);
     broker.commit();
     matches!(broker.responses.remove(&99), Some(Response::Heartbeat { is_requested: true, .. }))
 }
 
-fn describes(broker: &Broker) -> Describe {
+fn describe_group(broker: &Broker) -> Describe {
     let group = broker.log.committed.streams("g").unwrap();
     broker.manager.describe(&Described {
         is_requested: true,
@@ -61,13 +61,13 @@ fn kafka_20748_a_push_recovers_from_a_crash_at_every_step() {
             // The plugin call has succeeded. The crash loses the final record, unless it comes one
             // step later.
             broker.log.commits_at_once = steps >= 3;
-            broker.end_call(0, Behaviour::Success);
+            broker.complete_call(0, Behaviour::Success);
         }
         broker.restart(false);
         broker.log.commits_at_once = true;
         assert_eq!(stored(&broker, "g"), expected_stored, "{steps} steps");
-        assert_eq!(broker.plugin.held("g"), held, "{steps} steps");
-        assert_eq!(describes(&broker), described, "{steps} steps");
+        assert_eq!(broker.plugin.description_epoch("g"), held, "{steps} steps");
+        assert_eq!(describe_group(&broker), described, "{steps} steps");
         assert_eq!(requests_description(&mut broker, "n"), is_requested, "{steps} steps");
         for member in ["m", "n"] {
             broker.heartbeat(1, "g", member, -1, 1, None);
@@ -77,11 +77,12 @@ fn kafka_20748_a_push_recovers_from_a_crash_at_every_step() {
         broker.cleanup(2);
         let deletes = broker.events.iter().filter(|it| matches!(it, Event::Delete { .. })).count();
         assert_eq!(deletes == 1, is_deletable, "{steps} steps");
-        assert_eq!((stored(&broker, "g"), broker.plugin.held("g")), (-1, None), "{steps} steps");
+        assert_eq!((stored(&broker, "g"), broker.plugin.description_epoch("g")), (-1, None), "{steps} steps");
     }
 }
 
-/// When a heartbeat response requests a push. Also covers KAFKA-20621 and KAFKA-20817.
+/// The conditions under which a heartbeat response requests a push. Also covers KAFKA-20621 and
+/// KAFKA-20817.
 #[test]
 fn kafka_20623_a_heartbeat_requests_the_description_if_all_conditions_hold() {
     let now = Monotonic::from_millis(0);
@@ -101,13 +102,13 @@ fn kafka_20623_a_heartbeat_requests_the_description_if_all_conditions_hold() {
         manager.loaded(0, now).unwrap();
         manager
     };
-    let gate = |manager: &mut TopologyManager, heartbeat: &Heartbeat<'_>| {
+    let is_requested_by = |manager: &mut TopologyManager, heartbeat: &Heartbeat<'_>| {
         manager.heartbeat(heartbeat, &groups, &mut MidpointRandom, now)
     };
     let present = Plugin::Present(Fencing::Tokens);
 
     let mut absent = manager(Plugin::Absent);
-    assert!(!gate(&mut absent, &base));
+    assert!(!is_requested_by(&mut absent, &base));
     assert_eq!(absent.push_window("g"), None);
     for refused in [
         Heartbeat { version: 0, ..base },
@@ -120,7 +121,7 @@ fn kafka_20623_a_heartbeat_requests_the_description_if_all_conditions_hold() {
         Heartbeat { statuses: &[1, 0], ..base },
     ] {
         let mut manager = manager(present);
-        assert!(!gate(&mut manager, &refused), "{refused:?}");
+        assert!(!is_requested_by(&mut manager, &refused), "{refused:?}");
         assert_eq!(manager.push_window("g"), None, "{refused:?}");
     }
     for requested in [
@@ -133,13 +134,13 @@ fn kafka_20623_a_heartbeat_requests_the_description_if_all_conditions_hold() {
         Heartbeat { current: Some(epoch(4)), belief: belief(3, -1), ..base },
     ] {
         let mut manager = manager(present);
-        assert!(gate(&mut manager, &requested), "{requested:?}");
+        assert!(is_requested_by(&mut manager, &requested), "{requested:?}");
         assert_eq!(manager.push_window("g").unwrap().epoch, requested.current.unwrap().get());
-        assert!(!gate(&mut manager, &requested), "the second member in the same instant");
+        assert!(!is_requested_by(&mut manager, &requested), "the second member in the same instant");
     }
     let mut manager = manager(present);
-    assert!(gate(&mut manager, &Heartbeat { current: Some(epoch(2)), ..base }));
-    assert!(gate(&mut manager, &base), "the window is for another epoch");
+    assert!(is_requested_by(&mut manager, &Heartbeat { current: Some(epoch(2)), ..base }));
+    assert!(is_requested_by(&mut manager, &base), "the window is for another epoch");
 }
 
 /// Returns the midpoint of the range, which makes the jitter factor 1.
@@ -153,7 +154,7 @@ impl Random for MidpointRandom {
 
 /// The exponential backoff arithmetic.
 #[test]
-fn kafka_20623_windows_double_up_to_an_hour() {
+fn kafka_20623_the_backoff_doubles_up_to_an_hour() {
     let at = Monotonic::from_millis;
     let mut backoff = Backoff::new(BackoffConfig::default(), 0);
     let assert_ends_at = |window: Option<&BackoffWindow>, ends: i64| {
@@ -191,7 +192,7 @@ fn kafka_20623_windows_double_up_to_an_hour() {
 #[test]
 fn kafka_20623_only_the_plugins_result_changes_a_backoff_window() {
     for (member, pushed, error) in
-        [("stranger", 3, ErrorCode::UnknownMemberId), ("m", 4, ErrorCode::InvalidRequest)]
+        [("unknown", 3, ErrorCode::UnknownMemberId), ("m", 4, ErrorCode::InvalidRequest)]
     {
         let mut broker = broker_of(&[("g", group(-1, &["m"]))]);
         broker.push(0, "g", member, pushed);
@@ -204,7 +205,7 @@ fn kafka_20623_only_the_plugins_result_changes_a_backoff_window() {
     assert_eq!(broker.responses[&0], Response::Push { error, message: None });
     assert_eq!(broker.manager.push_window("g"), None);
 
-    for (behaviour, keeps) in [
+    for (behaviour, keeps_window) in [
         (Behaviour::TransientFailure, true),
         (Behaviour::PermanentFailure, false),
         (Behaviour::Success, false),
@@ -213,13 +214,13 @@ fn kafka_20623_only_the_plugins_result_changes_a_backoff_window() {
         assert!(requests_description(&mut broker, "n"));
         broker.plugin.on_set = behaviour;
         broker.push(0, "g", "m", 3);
-        assert_eq!(broker.manager.push_window("g").is_some(), keeps, "{behaviour:?}");
+        assert_eq!(broker.manager.push_window("g").is_some(), keeps_window, "{behaviour:?}");
     }
 }
 
 /// Pushes and conversions have separate backoff windows.
 #[test]
-fn kafka_20748_a_failed_conversion_leaves_the_window_of_pushes_alone() {
+fn kafka_20748_a_failed_conversion_does_not_change_the_push_backoff() {
     let mut broker = broker_of(&[("g", group(3, &["m"]))]);
     broker.heartbeat(0, "g", "m", -1, 1, None);
     broker.plugin.on_delete = Behaviour::TransientFailure;
@@ -236,12 +237,12 @@ fn kafka_20748_a_failed_conversion_leaves_the_window_of_pushes_alone() {
     broker.events.clear();
     broker.classic_join(3, "g", "");
     assert_eq!(broker.responses[&3], Response::Other { error });
-    assert_eq!(broker.events, [], "the plugin is left in peace");
+    assert_eq!(broker.events, [], "the plugin is not called");
     assert_eq!(broker.manager.push_window("g"), Some(&pushes));
     assert_eq!(broker.manager.conversion_window("g"), Some(&conversions));
 }
 
-/// What is served when a group is described.
+/// The description status in a `StreamsGroupDescribe` response.
 #[test]
 fn kafka_20624_only_the_description_of_the_current_topology_is_served() {
     let described = |current: Option<i32>, stored: i32| Described {
@@ -276,7 +277,7 @@ fn kafka_20624_only_the_description_of_the_current_topology_is_served() {
     }
 }
 
-/// Groups are deleted while the plugin is broken.
+/// `DeleteGroups` while some plugin calls fail.
 #[test]
 fn kafka_20748_delete_groups_keeps_what_the_plugin_did_not_delete() {
     let mut broker = broker_of(&[
@@ -298,8 +299,8 @@ fn kafka_20748_delete_groups_keeps_what_the_plugin_did_not_delete() {
     assert_eq!(records.keys().collect::<Vec<_>>(), ["a", "b"]);
     assert_eq!(["a", "b", "c", "d"].map(|id| stored(&broker, id)), [-2, -2, 3, -1]);
 
-    broker.end_call(0, Behaviour::Success);
-    broker.end_call(1, Behaviour::TransientFailure);
+    broker.complete_call(0, Behaviour::Success);
+    broker.complete_call(1, Behaviour::TransientFailure);
     let results = BTreeMap::from([
         (String::from("a"), ErrorCode::None),
         (String::from("b"), ErrorCode::GroupDeletionFailed),
@@ -327,7 +328,7 @@ fn kafka_20748_without_a_barrier_the_plugin_is_not_called() {
     broker.delete_groups(1, vec![String::from("d")]);
     let records = BTreeMap::from([(String::from("d"), None)]);
     let tombstone = Event::Append { error: ErrorCode::None, records };
-    assert_eq!(broker.events, [tombstone], "no barrier without need");
+    assert_eq!(broker.events, [tombstone], "no barrier if nothing is stored");
 }
 
 /// The race that KAFKA-20748 documents: a set takes effect after a delete, and reports a failure.
@@ -339,9 +340,9 @@ fn kafka_20748_a_push_during_a_delete_is_rejected_and_requested_again() {
     broker.push(1, "g", "m", 3);
     let error = ErrorCode::StreamsTopologyDescriptionUpdateFailed;
     assert!(matches!(broker.responses[&1], Response::Push { error: it, .. } if it == error));
-    assert_eq!(broker.plugin.pending(), [0], "the delete alone");
-    broker.end_call(0, Behaviour::Success);
-    assert_eq!((stored(&broker, "g"), broker.plugin.held("g")), (-1, None));
+    assert_eq!(broker.plugin.pending(), [0], "only the delete is pending");
+    broker.complete_call(0, Behaviour::Success);
+    assert_eq!((stored(&broker, "g"), broker.plugin.description_epoch("g")), (-1, None));
 
     assert!(
         requests_description(&mut broker, "n"),
@@ -349,5 +350,5 @@ fn kafka_20748_a_push_during_a_delete_is_rejected_and_requested_again() {
     );
     broker.push(2, "g", "n", 3);
     complete_all(&mut broker);
-    assert_eq!((stored(&broker, "g"), broker.plugin.held("g")), (3, Some(3)));
+    assert_eq!((stored(&broker, "g"), broker.plugin.description_epoch("g")), (3, Some(3)));
 }

@@ -5,23 +5,23 @@ use crate::driver::broker_of;
 use crate::streams_broker::{Behaviour, Broker};
 use kafka_coordination::ErrorCode;
 
-/// The record of the delete is in the log, and no plugin call is pending.
+/// It is enough that the result of the plugin's delete is appended, and no plugin call is pending.
 #[test]
-fn a_group_need_not_wait_for_the_commit_that_nothing_is_stored() {
-    let in_the_end = |request: fn(&mut Broker)| {
+fn a_group_expires_or_converts_before_the_record_of_its_delete_is_committed() {
+    let final_group_type = |request: fn(&mut Broker)| {
         let mut broker = broker_of(&[("g", group(3, &[]))]);
         broker.log.commits_at_once = false;
         broker.cleanup(0);
         broker.commit();
         request(&mut broker);
         assert_eq!(broker.log.latest.0["g"].kind, "streams", "the plugin has not responded");
-        broker.end_call(0, Behaviour::Success);
+        broker.complete_call(0, Behaviour::Success);
         request(&mut broker);
         assert!(!broker.responses.contains_key(&0), "the cleanup waits for its commit");
         broker.log.latest.0.get("g").map(|group| group.kind.clone())
     };
-    assert_eq!(in_the_end(|broker| broker.sweep(1)), None);
-    assert_eq!(in_the_end(|broker| broker.classic_join(1, "g", "")).as_deref(), Some("classic"));
+    assert_eq!(final_group_type(|broker| broker.expire_groups(1)), None);
+    assert_eq!(final_group_type(|broker| broker.classic_join(1, "g", "")).as_deref(), Some("classic"));
 }
 
 /// The group is no longer empty, so there is nothing to convert.
@@ -31,7 +31,7 @@ fn a_classic_join_continues_at_once_if_the_group_got_a_member_during_the_plugin_
     broker.classic_join(0, "g", "");
     broker.heartbeat(1, "g", "m", 0, 1, None);
     broker.log.commits_at_once = false;
-    broker.end_call(0, Behaviour::Success);
+    broker.complete_call(0, Behaviour::Success);
     assert_eq!(error(&broker.responses[&0]), ErrorCode::InconsistentGroupProtocol);
     broker.commit();
     assert_eq!((stored(&broker), broker.manager.operation_count()), (-1, 0));

@@ -4,42 +4,42 @@ use crate::coordinator::{CallResult, Coordinator, Group};
 use crate::world::{Action, World};
 use kafka_coordination::topology::{Life, StoredEpoch};
 
-/// An invariant, and whether a state satisfies it.
+/// The name of an invariant, and the function that checks it in a state.
 pub(crate) type Invariant<C> = (&'static str, fn(&World<C>) -> bool);
 
-/// The invariants that Kafka promises too: once all operations have ended, the plugin holds the
-/// group's stored epoch, and holds no description that the group has no record of.
+/// The invariants that Kafka also promises: once all operations have ended, the plugin holds the
+/// description of the group's stored epoch, and no description that the group has no record of.
 pub(crate) fn safety<C: Coordinator>() -> [Invariant<C>; 2] {
     [("nothing is lost", nothing_is_lost), ("nothing is leaked", nothing_is_leaked)]
 }
 
-/// The invariants of every state of the manager, for both the latest and the committed group state.
+/// The invariants that hold in every state, for both the latest and the committed group state.
 pub(crate) fn always<C: Coordinator>() -> [Invariant<C>; 6] {
     [
         ("TB-1: calls under way are covered", calls_are_covered),
         ("TB-2: a held epoch is what the plugin holds", plugin_holds_stored_epoch),
         ("TB-3: nothing means nothing", plugin_is_empty_without_stored_epoch),
         ("TB-4: a group that left has left nothing", plugin_is_empty_without_group),
-        ("no operation is forgotten", no_operation_is_stuck),
-        ("every quiet state heals", recovers_when_idle),
+        ("no operation is stuck", no_operation_is_stuck),
+        ("every idle state recovers", recovers_when_idle),
     ]
 }
 
 /// Whether all operations and calls have ended.
-fn is_over<C: Coordinator>(world: &World<C>) -> bool {
+fn all_ended<C: Coordinator>(world: &World<C>) -> bool {
     world.is_idle() && world.zombies.is_empty() && world.coordinator.operations() == 0
 }
 
 fn nothing_is_lost<C: Coordinator>(world: &World<C>) -> bool {
     let stored = world.latest.streams().map(|group| group.belief.stored);
     match stored {
-        Some(StoredEpoch::Held(epoch)) if is_over(world) => world.held == Some(epoch),
+        Some(StoredEpoch::Held(epoch)) if all_ended(world) => world.held == Some(epoch),
         _ => true,
     }
 }
 
 fn nothing_is_leaked<C: Coordinator>(world: &World<C>) -> bool {
-    !is_over(world)
+    !all_ended(world)
         || world.held.is_none()
         || world.latest.streams().is_some_and(|group| group.belief.stored.wants_delete())
 }
@@ -88,8 +88,8 @@ fn no_operation_is_stuck<C: Coordinator>(world: &World<C>) -> bool {
     !world.is_idle() || world.coordinator.operations() == 0
 }
 
-/// From any idle state, the push of a member that stays is stored, and an empty group is cleaned up
-/// and expires; then the plugin holds nothing.
+/// Whether the system recovers from an idle state: a member's push is stored, and an empty group is
+/// cleaned up and expires, after which the plugin holds nothing.
 fn recovers_when_idle<C: Coordinator>(world: &World<C>) -> bool {
     if !world.is_idle() || !world.zombies.is_empty() {
         return true;
@@ -127,15 +127,15 @@ fn run_until_idle<C: Coordinator>(world: &mut World<C>, first: Action) {
     if !actions.contains(&first) {
         return;
     }
-    world.act(first);
+    world.apply(first);
     while !world.is_idle() {
         if let Some(&operation) = world.coordinator.scheduled().first() {
-            world.act(Action::RunScheduled(operation));
+            world.apply(Action::RunScheduled(operation));
         } else if !world.pending.is_empty() {
-            world.act(Action::Commit);
+            world.apply(Action::Commit);
         } else {
-            world.act(Action::Land(0));
-            world.act(Action::Report(0, CallResult::Done));
+            world.apply(Action::Land(0));
+            world.apply(Action::Report(0, CallResult::Done));
         }
     }
 }

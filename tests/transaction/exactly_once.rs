@@ -1,4 +1,4 @@
-//! Whatever fails, a `read_committed` consumer sees each transaction whole or not at all.
+//! Whatever fails, a `read_committed` consumer sees all records of a transaction or none.
 
 use crate::seed::seeds;
 use crate::world::{Fault, World};
@@ -17,7 +17,7 @@ fn run(seed: u64, version: TransactionVersion, fault: Fault) {
     for _ in 0..400 {
         world.step();
     }
-    world.heal();
+    world.drain_without_faults();
     world.check();
 }
 
@@ -32,7 +32,7 @@ fn transactions_are_atomic_whatever_fails() {
 }
 
 #[test]
-fn planted_faults_are_detected() {
+fn injected_bugs_are_detected() {
     std::panic::set_hook(Box::new(|_| {}));
     for fault in [Fault::LeaderlessIsDeleted, Fault::LateMarkers, Fault::LostCompletion] {
         let found = (0..200)

@@ -1,4 +1,4 @@
-//! A partition that transactions write to: the crate's own `ProducerStates` over a log in memory.
+//! A data partition that transactions write to: `ProducerStates` over a log in memory.
 
 use kafka_coordination::producer::{
     Content, EndMarker, EpochBump, Guard, MarkerKind, Origin, ProducerBatch, ProducerConfig,
@@ -27,7 +27,7 @@ pub(crate) struct Partition {
     log: Vec<Entry>,
     /// Without a leader nothing can be written.
     pub(crate) has_leader: bool,
-    /// A planted fault: late markers of completed transactions are accepted too.
+    /// An injected bug: late markers of completed transactions are accepted too.
     pub(crate) accepts_any_marker: bool,
 }
 
@@ -43,7 +43,7 @@ impl Partition {
 
     /// Starts a verification and returns its guard, or `None` if the transaction is already open on
     /// this partition.
-    pub(crate) fn guard(
+    pub(crate) fn start_verification(
         &mut self,
         producer: ProducerKey,
         sequence: i32,
@@ -69,13 +69,13 @@ impl Partition {
         if !self.has_leader || self.states.push(&mut append, &batch) != Ok(ProducerVerdict::New) {
             return false;
         }
-        self.states.commit(append, now).expect("nothing came in between");
+        self.states.commit(append, now).expect("no other append intervened");
         self.log.push(Entry::Data { producer_id: producer.id, transaction });
         true
     }
 
     /// Writes a marker, as the leader does for `WriteTxnMarkers`.
-    pub(crate) fn mark(&mut self, marker: &TransactionMarker, now: Timestamp) -> ErrorCode {
+    pub(crate) fn write_marker(&mut self, marker: &TransactionMarker, now: Timestamp) -> ErrorCode {
         let kind = if marker.commit { MarkerKind::Commit } else { MarkerKind::Abort };
         let coordinator_epoch = marker.coordinator_epoch;
         let content = Content::Marker(EndMarker { kind, coordinator_epoch, timestamp: now });
@@ -87,7 +87,7 @@ impl Partition {
         if let Err(error) = self.states.push(&mut append, &batch) {
             return error.code();
         }
-        self.states.commit(append, now).expect("nothing came in between");
+        self.states.commit(append, now).expect("no other append intervened");
         while self.states.next_completed().is_some() {
             self.states.confirm_completed();
         }
@@ -107,8 +107,8 @@ impl Partition {
         }
     }
 
-    /// Each record as a `read_committed` consumer sees it: its transaction, and whether that is
-    /// committed, aborted or open.
+    /// Returns each record's transaction, and whether that transaction is committed (`Some(true)`),
+    /// aborted or open (`None`), as a `read_committed` consumer determines it.
     pub(crate) fn read(&self) -> Vec<(usize, Option<bool>)> {
         let mut open: BTreeMap<i64, Vec<usize>> = BTreeMap::new();
         let mut read = Vec::new();

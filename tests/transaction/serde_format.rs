@@ -1,4 +1,4 @@
-//! The `serde` format of `TransactionEntry`, for hosts that store entries in their own database.
+//! The `serde` format of `TransactionEntry`, for brokers that store entries in a database.
 
 use crate::stored::assert_serde_format;
 use kafka_coordination::transaction::{TransactionEntry, TransactionState};
@@ -18,7 +18,7 @@ fn entry() -> TransactionEntry {
 }
 
 #[test]
-fn a_stored_entry_stays_readable() {
+fn the_serde_format_of_an_entry_is_stable() {
     assert_serde_format(&entry(), ROW);
     for number in 0..8 {
         let state = TransactionState::from_number(number).unwrap();

@@ -19,13 +19,13 @@ public class CommittedOffsets {
     private static final int GROUPS = 1_000;
     private static final GroupHost.Client CLIENT = new GroupHost.Client(9);
 
-    /** The partitions of a commit. */
+    /** The partition count of a commit. */
     @Param("1")
     public int size;
 
     private final ConsumerGroups consumers = new ConsumerGroups();
     private final GroupHost host = consumers.host;
-    private final Visits visits = new Visits();
+    private final RandomIndexes indexes = new RandomIndexes();
     private OffsetCommitRequestData[] commits;
 
     @Setup
@@ -41,7 +41,7 @@ public class CommittedOffsets {
         }
     }
 
-    /** What a group commits of the first partitions of a topic. */
+    /** An OffsetCommit request for the first partitions of a topic. */
     static OffsetCommitRequestData commit(String group, int partitions) {
         List<OffsetCommitRequestPartition> offsets = IntStream.range(0, partitions)
             .mapToObj(partition -> new OffsetCommitRequestPartition()
@@ -57,6 +57,6 @@ public class CommittedOffsets {
 
     @Benchmark
     public OffsetCommitResponseData commit() {
-        return host.write(host.groups.commitOffset(CLIENT, commits[visits.next(GROUPS)]));
+        return host.write(host.groups.commitOffset(CLIENT, commits[indexes.next(GROUPS)]));
     }
 }

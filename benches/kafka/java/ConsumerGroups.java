@@ -21,12 +21,12 @@ import org.openjdk.jmh.annotations.State;
 public class ConsumerGroups {
     private static final GroupHost.Client CLIENT = new GroupHost.Client(1);
 
-    /** The groups. */
+    /** The group count. */
     @Param("1000")
     public int size;
 
     final GroupHost host = new GroupHost();
-    private final Visits visits = new Visits();
+    private final RandomIndexes indexes = new RandomIndexes();
     ConsumerGroupHeartbeatRequestData[] heartbeats;
 
     @Setup
@@ -64,6 +64,6 @@ public class ConsumerGroups {
 
     @Benchmark
     public ConsumerGroupHeartbeatResponseData heartbeat() {
-        return send(heartbeats[visits.next(size)]);
+        return send(heartbeats[indexes.next(size)]);
     }
 }

@@ -69,17 +69,17 @@ final class GroupHost {
     }
 
     final GroupCoordinatorShard groups;
-    private final SnapshottableCoordinator<GroupCoordinatorShard, CoordinatorRecord> versions;
+    private final SnapshottableCoordinator<GroupCoordinatorShard, CoordinatorRecord> coordinator;
     private final GroupCoordinatorRecordSerde format = new GroupCoordinatorRecordSerde();
-    /** The part of the log that the coordinator uses. */
-    private long end, replicated;
+    /** The log end offset and the high watermark. */
+    private long end, highWatermark;
     long bytes;
 
     GroupHost() {
         LogContext logContext = new LogContext();
         SnapshotRegistry snapshots = new SnapshotRegistry(logContext);
         TopicPartition partition = new TopicPartition("__consumer_offsets", 0);
-        // Assignments are made while a heartbeat waits for them.
+        // Compute assignments within the heartbeat, not on another thread.
         GroupCoordinatorConfig config = GroupCoordinatorConfig.fromProps(Map.of(
             "group.consumer.assignor.offload.enable", false,
             "group.streams.assignor.offload.enable", false,
@@ -93,29 +93,29 @@ final class GroupHost {
             .withTime(new Clock())
             .withTimer(new Timers())
             .withExecutor(new NoExecutor())
-            .withCoordinatorMetrics(new Uncounted())
+            .withCoordinatorMetrics(new MetricsWithoutSensors())
             .withTopicPartition(partition)
             .build();
-        versions = new SnapshottableCoordinator<>(logContext, snapshots, groups, partition);
+        coordinator = new SnapshottableCoordinator<>(logContext, snapshots, groups, partition);
     }
 
-    /** The log was read to its end. */
+    /** Completes loading, after all records were replayed. */
     void loaded(CoordinatorMetadataImage image) {
-        written();
+        commit();
         groups.onLoaded(image);
     }
 
     void replay(CoordinatorRecord record) {
-        versions.replay(end, RecordBatch.NO_PRODUCER_ID, RecordBatch.NO_PRODUCER_EPOCH, record);
+        coordinator.replay(end, RecordBatch.NO_PRODUCER_ID, RecordBatch.NO_PRODUCER_EPOCH, record);
         end++;
     }
 
-    /** All records up to the end of the log are replicated. */
-    private void written() {
-        if (end > replicated) {
-            replicated = end;
-            versions.updateLastWrittenOffset(end);
-            versions.updateLastCommittedOffset(end);
+    /** Advances the high watermark to the log end offset. */
+    private void commit() {
+        if (end > highWatermark) {
+            highWatermark = end;
+            coordinator.updateLastWrittenOffset(end);
+            coordinator.updateLastCommittedOffset(end);
         }
     }
 
@@ -131,7 +131,7 @@ final class GroupHost {
                 end++;
             }
         }
-        written();
+        commit();
         if (result.appendFuture() != null) {
             result.appendFuture().complete(null);
         }
@@ -171,7 +171,7 @@ final class GroupHost {
         }
     }
 
-    /** For regular expressions, which no group here has. */
+    /** The executor resolves regex subscriptions, which no group here has. */
     private static final class NoExecutor implements CoordinatorExecutor<CoordinatorRecord> {
         @Override
         public <R> boolean schedule(String key, TaskRunnable<R> task, TaskOperation<CoordinatorRecord, R> operation) {
@@ -188,8 +188,8 @@ final class GroupHost {
         }
     }
 
-    /** Counts groups and offsets, which is a part of the coordinator, but no requests. */
-    private static final class Uncounted extends GroupCoordinatorMetrics {
+    /** Metrics that count groups and offsets, which is coordinator work, but record no sensors. */
+    private static final class MetricsWithoutSensors extends GroupCoordinatorMetrics {
         @Override
         public GroupCoordinatorMetricsShard newMetricsShard(SnapshotRegistry snapshots, TopicPartition partition) {
             return new GroupCoordinatorMetricsShard(snapshots, Map.of(), partition) {

@@ -19,7 +19,7 @@ use std::sync::Arc;
 /// group record.
 const MAX_METADATA: usize = 1 << 20;
 
-/// The response to a request, or `None` if it is not for a coordinator.
+/// Returns the response to a request, or `None` if the request is not for a coordinator.
 pub(super) async fn respond(
     source: &MetadataSource,
     coordinators: &Coordinators,
@@ -35,7 +35,7 @@ pub(super) async fn respond(
         if needs_offsets_topic(&request) { ensure_offsets_topic(source, topics) } else { topics };
     let priority = priority(coordinators, &topics, &request);
     let mut exchange = Exchange::new(request, &context(&topics, peer, header)).ok()?;
-    // A member may wait for minutes, and must not keep deleted topics alive meanwhile.
+    // A `JoinGroup` may wait for minutes, and must not keep deleted topics in memory meanwhile.
     drop(topics);
     coordinators.run(&mut exchange, priority).await;
     Some(exchange.into_response(&context(&source.cache().topics(), peer, header)))
@@ -58,7 +58,7 @@ pub(super) fn context<'a>(
 ) -> Context<'a> {
     let groups = topics.coordinator_partition_count(CoordinatorType::Group);
     let transactions = topics.coordinator_partition_count(CoordinatorType::Transaction);
-    Context::new(header, peer.from.ip(), topics.image(), groups, transactions)
+    Context::new(header, peer.remote_address.ip(), topics.image(), groups, transactions)
         .with_topic_regexes(&is_valid_regex)
         .with_id_patterns(&compile_id_pattern)
 }
@@ -68,7 +68,7 @@ fn compile_id_pattern(pattern: &str) -> Option<IdMatcher> {
     Some(Box::new(move |id| pattern.matches(id)))
 }
 
-/// The checks that depend on this broker or its cluster, and not on a coordinator.
+/// Performs the checks that depend on this broker or its cluster, and not on a coordinator.
 fn check(topics: &Topics, request: &RequestKind) -> Result<(), ErrorCode> {
     match request {
         RequestKind::JoinGroup(join)
@@ -101,15 +101,15 @@ const fn needs_offsets_topic(request: &RequestKind) -> bool {
 /// The priority of a request's writes. Members can leave and transactions can end even when the
 /// broker's storage is full.
 fn priority(coordinators: &Coordinators, topics: &Topics, request: &RequestKind) -> Priority {
-    let releases = match request {
+    let is_cleanup = match request {
         // Deleting a streams group writes a barrier record for its topology description before the
         // tombstones.
         RequestKind::LeaveGroup(_) | RequestKind::EndTxn(_) | RequestKind::DeleteGroups(_) => true,
         RequestKind::ConsumerGroupHeartbeat(heartbeat) => heartbeat.member_epoch < 0,
-        // A new producer aborts the open transaction of its predecessor.
+        // `InitProducerId` aborts the open transaction of the previous producer epoch.
         RequestKind::InitProducerId(init) => { init.transactional_id.as_ref() }
             .is_some_and(|id| coordinators.has_open_transaction(topics, id)),
         _ => false,
     };
-    if releases { Priority::Cleanup } else { Priority::Normal }
+    if is_cleanup { Priority::Cleanup } else { Priority::Normal }
 }

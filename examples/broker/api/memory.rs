@@ -29,7 +29,8 @@ fn api_key(frame: &[u8]) -> Option<ApiKey> {
     ApiKey::try_from(Preamble::read(frame).ok()?.api_key).ok()
 }
 
-/// The memory of one decoded element of a request, including its part of the response.
+/// The estimated memory for one decoded array element of a request, including its part of the
+/// response.
 const fn element_bytes(key: Option<ApiKey>) -> usize {
     match key {
         // The response lists all configs of a topic.
@@ -39,7 +40,8 @@ const fn element_bytes(key: Option<ApiKey>) -> usize {
     }
 }
 
-/// Whether the response grows with the state of the broker, and the request is safe to re-execute.
+/// Whether the API is a query: its response grows with the state of the broker, and the request is
+/// safe to re-execute.
 const fn is_query(key: ApiKey) -> bool {
     matches!(
         key,
@@ -61,7 +63,7 @@ impl Handler for Broker {
     async fn handle(&self, peer: &mut Peer, frame: Bytes, received: Reservation) -> RequestOutcome {
         let (network, key) = (&self.network, api_key(&frame));
         let decoded = request_elements(&frame).unwrap_or(0).saturating_mul(element_bytes(key));
-        if !fits(&self.limits, decoded) {
+        if !is_within_limit(&self.limits, decoded) {
             return RequestOutcome::Close;
         }
         // Produced records are copied once. The bytes of other requests may also be copied into a
@@ -80,20 +82,20 @@ impl Handler for Broker {
             work = peer.work.take().map(|(reservation, _)| reservation);
             outcome
         } else {
-            // These requests wait for other members. They have freed their buffers by then, so the
-            // reservation is released after the first poll.
-            let waits = matches!(key, Some(ApiKey::JoinGroup | ApiKey::SyncGroup));
+            // `JoinGroup` and `SyncGroup` wait for the group's other members. They free their
+            // buffers before that, so the reservation is released after the first poll.
+            let awaits_rebalance = matches!(key, Some(ApiKey::JoinGroup | ApiKey::SyncGroup));
             let mut outcome = pin!(super::route(self, peer, frame));
             poll_fn(|context| {
                 let polled = outcome.as_mut().poll(context);
-                work.take_if(|_| waits);
+                work.take_if(|_| awaits_rebalance);
                 polled
             })
             .await
         };
         let Some(bytes) = try_reserve_response(network, peer, &outcome) else { return outcome };
-        // A response may wait for memory only while another reservation covers it. Otherwise the
-        // connection is closed, and a group member re-joins.
+        // A response may wait for response memory only if it is small or the request's working
+        // memory covers it. Otherwise the connection is closed, and a group member re-joins.
         if bytes > SMALL.max(work.as_ref().map_or(0, Reservation::bytes)) {
             return RequestOutcome::Close;
         }
@@ -102,8 +104,8 @@ impl Handler for Broker {
     }
 }
 
-/// Handles a [query](is_query), one at a time. If its response does not fit into memory, the
-/// response is dropped, and rebuilt once memory is reserved.
+/// Handles a [query](is_query). Only one query runs at a time. If no memory can be reserved for the
+/// response, the response is dropped, and rebuilt once memory is reserved.
 ///
 /// An `OffsetFetch` for stable offsets waits for replication. It must not block `Metadata` requests
 /// meanwhile, which clients need most when a replica has failed.
@@ -148,7 +150,7 @@ fn try_reserve_response(
 }
 
 /// Whether `bytes` is within the memory limit for a decoded request. Warns if it is not.
-fn fits(limits: &Limits, bytes: usize) -> bool {
+fn is_within_limit(limits: &Limits, bytes: usize) -> bool {
     let max = limits.decoded;
     if bytes > max {
         TOO_LARGE.warn(format_args!(
@@ -159,8 +161,9 @@ fn fits(limits: &Limits, bytes: usize) -> bool {
     bytes <= max
 }
 
-/// Whether the records of an offset commit fit into memory. Each record key repeats the group id.
-pub(super) fn offset_commit_fits(limits: &Limits, request: &RequestKind) -> bool {
+/// Whether the records of an offset commit are within the memory limit for a decoded request. Each
+/// record key repeats the group id.
+pub(super) fn is_offset_commit_within_limit(limits: &Limits, request: &RequestKind) -> bool {
     let (group_id, partitions): (_, usize) = match request {
         RequestKind::OffsetCommit(it) => {
             (&it.group_id, it.topics.iter().map(|topic| topic.partitions.len()).sum())
@@ -170,7 +173,7 @@ pub(super) fn offset_commit_fits(limits: &Limits, request: &RequestKind) -> bool
         }
         _ => return true,
     };
-    fits(limits, partitions.saturating_mul(3 * group_id.len()))
+    is_within_limit(limits, partitions.saturating_mul(3 * group_id.len()))
 }
 
 /// Whether a request may decompress or compress records.

@@ -4,7 +4,7 @@ use super::definitions::Definition;
 use super::value::list_items;
 use super::{ConfigOverrides, Defaults};
 
-/// The longest value, in bytes.
+/// The maximum length of a config value, in bytes.
 const MAX_VALUE: usize = 32_767;
 
 /// An operation on one config. Kafka: `AlterConfigOp`.
@@ -33,18 +33,18 @@ impl Change {
                 overrides.remove(name);
                 return Ok(());
             }
-            Self::Append(more) => {
+            Self::Append(added) => {
                 let mut list = list(definitions, defaults, overrides, name, "APPEND")?;
-                for part in list_items(&more).map(str::to_owned) {
+                for part in list_items(&added).map(str::to_owned) {
                     if !list.contains(&part) {
                         list.push(part);
                     }
                 }
                 list.join(",")
             }
-            Self::Subtract(less) => {
+            Self::Subtract(removed) => {
                 let mut list = list(definitions, defaults, overrides, name, "SUBTRACT")?;
-                list.retain(|part| !list_items(&less).any(|gone| gone == part));
+                list.retain(|part| !list_items(&removed).any(|item| item == part));
                 list.join(",")
             }
         };

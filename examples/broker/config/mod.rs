@@ -1,6 +1,6 @@
 //! Topic configs: their overrides, their effective values, and the log config derived from them.
 //!
-//! [`definitions`] lists all topic configs of Apache Kafka. The configs that have an effect here
+//! [`definitions`] lists all topic configs of Apache Kafka. The configs that this broker supports
 //! are enforced by [`LogValidator`] on append, and by [`LogConfig`] in retention and compaction.
 //! [`group`] has the group configs.
 
@@ -31,7 +31,7 @@ pub(crate) type ConfigOverrides = BTreeMap<String, String>;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Defaults {
     static_config: Arc<StaticConfig>,
-    /// The image with the dynamic configs of brokers, and this broker's id.
+    /// The metadata image with the dynamic broker configs, and this broker's id.
     dynamic: Option<(ClusterImage, i32)>,
     /// Whether Kafka's default `retention.ms` applies, as in a cluster. A single node defaults to
     /// -1.
@@ -44,15 +44,15 @@ pub(crate) struct Defaults {
 /// Where a config value comes from. Kafka: `ConfigSource`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Source {
-    /// An override of the topic.
+    /// A topic-level override.
     Topic,
-    /// An override of the group.
+    /// A group-level override.
     Group,
     /// A dynamic config of this broker. `DynamicDefault` is the cluster-wide dynamic default.
     DynamicBroker,
     DynamicDefault,
     /// A static config or a command-line option of the broker.
-    Broker,
+    StaticBroker,
     Default,
 }
 
@@ -69,15 +69,16 @@ impl Defaults {
         Self {
             static_config: Arc::new(args.static_config()),
             dynamic: None,
-            expires_records: args.is_member(),
+            expires_records: args.is_clustered(),
             retention_bytes: args.retention_bytes,
             segment_bytes: args.segment_bytes,
             heartbeat_ms: args.heartbeat_ms,
         }
     }
 
-    /// These defaults, overridden by the dynamic configs that the image has for this broker.
-    pub(crate) fn at(&self, image: &ClusterImage, broker_id: i32) -> Self {
+    /// Returns these defaults, overridden by the dynamic configs that the image has for this
+    /// broker.
+    pub(crate) fn with_dynamic_configs(&self, image: &ClusterImage, broker_id: i32) -> Self {
         Self { dynamic: Some((image.clone(), broker_id)), ..self.clone() }
     }
 
@@ -102,7 +103,7 @@ impl Defaults {
             definition.kind.check(definition.name, value).ok()?;
             Some((definition.kind.canonical(value), source))
         };
-        let own = self.configured(definition).or_else(|| match definition.name {
+        let static_value = self.configured(definition).or_else(|| match definition.name {
             "retention.bytes" => self.retention_bytes.map(|bytes| bytes.to_string()),
             "retention.ms" if !self.expires_records => Some("-1".to_owned()),
             "segment.bytes" => Some(self.segment_bytes.to_string()),
@@ -111,13 +112,13 @@ impl Defaults {
             }
             _ => None,
         });
-        let own = own.map(|value| (value, Source::Broker));
-        [dynamic(Source::DynamicBroker), dynamic(Source::DynamicDefault), own].into_iter().flatten()
+        let static_value = static_value.map(|value| (value, Source::StaticBroker));
+        [dynamic(Source::DynamicBroker), dynamic(Source::DynamicDefault), static_value].into_iter().flatten()
     }
 
     /// The static value of the config's broker synonym, if it is set.
     fn configured(&self, definition: &Definition) -> Option<String> {
-        self.static_config.default_of(definition.broker_synonym?)
+        self.static_config.synonym_value(definition.broker_synonym?)
     }
 
     /// The effective value for a topic or a group, and its source. An override is reported with
@@ -278,13 +279,13 @@ impl Values<'_> {
     }
 
     /// The size limit of the log. `--retention-bytes` is enforced batch by batch. As in Kafka, a
-    /// topic's `retention.bytes` is a minimum: the excess stays until it fills a segment.
+    /// topic's `retention.bytes` is the minimum to retain: the log may exceed it by one segment.
     fn retention_bytes(&self, segment_bytes: u64) -> Option<usize> {
-        let is_option = |it: &Definition| {
-            self.defaults.value(it).1 == Source::Broker && self.defaults.configured(it).is_none()
+        let is_from_flag = |it: &Definition| {
+            self.defaults.value(it).1 == Source::StaticBroker && self.defaults.configured(it).is_none()
         };
         if !self.overrides.contains_key("retention.bytes")
-            && find("retention.bytes").is_some_and(is_option)
+            && find("retention.bytes").is_some_and(is_from_flag)
         {
             return self.defaults.retention_bytes;
         }

@@ -1,7 +1,7 @@
 //! Admission: the `AddPartitionsToTxn` call that verifies or adds a partition before a
 //! transactional write (KIP-890). The coordinator may be on this broker or on another.
 
-use super::{Coordinators, host};
+use super::{Coordinators, runtime};
 use crate::storage::Priority;
 use crate::topics::Topics;
 use kafka_coordination::ErrorCode;
@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep};
 const RETRY_BACKOFF: Duration = Duration::from_millis(20);
 const RETRY_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// The version of `AddPartitionsToTxn` in which this broker sends requests to itself.
+/// The `AddPartitionsToTxn` version that is used when the coordinator is on this broker.
 const VERSION: i16 = 5;
 
 impl Coordinators {
@@ -71,7 +71,7 @@ impl Coordinators {
         batch.results(response.as_ref()).map(|((), code)| code).collect()
     }
 
-    /// Serves the request as if another broker had sent it.
+    /// Serves the request on a local transaction coordinator, as if another broker had sent it.
     async fn add_partitions(
         &self,
         topics: &Topics,
@@ -84,7 +84,7 @@ impl Coordinators {
         let mut exchange = Exchange::new(request.into(), &context).ok()?;
         while let Some((id, Call::Transaction(call))) = exchange.next_call() {
             let reply = match self.transactions.start(call, Priority::Normal) {
-                Ok(receiver) => host::reply(receiver).await,
+                Ok(receiver) => runtime::reply(receiver).await,
                 Err(code) => code.into(),
             };
             exchange.complete(id, reply);

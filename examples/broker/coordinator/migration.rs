@@ -1,4 +1,5 @@
-//! Imports the journal of version 0.1.0, which had no `__transaction_state`, into that topic.
+//! Imports the transaction journal of version 0.1.0, which had no `__transaction_state`, into that
+//! topic.
 //!
 //! The transactions are served only when all of them are in the log and the journal is deleted. If
 //! the broker is killed before that, it re-imports them at the next start: the last record of a
@@ -25,7 +26,7 @@ pub(super) fn import_transactions(
     now: Timestamp,
     ensure_topic: impl FnOnce(&str) -> Result<(), ErrorCode>,
 ) -> io::Result<()> {
-    let Some(records) = store.old_transactions()? else { return Ok(()) };
+    let Some(records) = store.legacy_transactions()? else { return Ok(()) };
     let topics = coordinators.cache.topics();
     let mut transactions = BTreeMap::new();
     for record in &records {
@@ -35,11 +36,11 @@ pub(super) fn import_transactions(
         transactions.insert(id, entry);
     }
     if !transactions.is_empty() {
-        let refused = |error| io::Error::other(format!("{TRANSACTION_STATE_TOPIC}: {error}"));
-        ensure_topic(TRANSACTION_STATE_TOPIC).map_err(refused)?;
+        let to_io_error = |error| io::Error::other(format!("{TRANSACTION_STATE_TOPIC}: {error}"));
+        ensure_topic(TRANSACTION_STATE_TOPIC).map_err(to_io_error)?;
         let topics = coordinators.cache.topics();
         // A data directory of version 0.1.0 has one partition for each internal topic.
-        let partition = topics.partition(TRANSACTION_STATE_TOPIC, 0).map_err(refused)?;
+        let partition = topics.partition(TRANSACTION_STATE_TOPIC, 0).map_err(to_io_error)?;
         for (id, entry) in transactions {
             let change = EntryChange { values: entry.values, partitions: PartitionChange::Keep };
             let (mut key, mut value) = (Vec::new(), Vec::new());
@@ -50,13 +51,13 @@ pub(super) fn import_transactions(
                 topics.image().transaction_version(),
                 &mut value,
             );
-            partition.append_unchecked(&[(&key, &value)]).map_err(refused)?;
+            partition.append_unchecked(&[(&key, &value)]).map_err(to_io_error)?;
         }
         // The running coordinator loaded an empty log, and has not seen these records.
         let epoch = partition.with_log(|log| log.leader_epoch()).unwrap_or_default();
         coordinators.elect(CoordinatorType::Transaction, 0, epoch);
     }
-    store.delete_old_transactions()
+    store.delete_legacy_transactions()
 }
 
 /// Parses a journal record into its transactional id and transaction metadata.

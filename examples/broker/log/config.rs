@@ -38,7 +38,7 @@ pub(crate) struct Compaction {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LogContext {
     pub(crate) config: LogConfig,
-    pub(crate) space: Arc<LogResources>,
+    pub(crate) resources: Arc<LogResources>,
     pub(crate) producers: ProducerConfig,
     /// Whether the broker has registered after an unclean shutdown, so that the controller knows
     /// that the files may not have been flushed.
@@ -46,7 +46,7 @@ pub(crate) struct LogContext {
 }
 
 impl Default for LogConfig {
-    /// Everything is kept.
+    /// No retention limits and no compaction.
     fn default() -> Self {
         Self {
             retention_bytes: None,

@@ -19,13 +19,14 @@ impl Log {
     /// Begins the search for the first record with this timestamp or a later one.
     pub(crate) fn find_timestamp(&self, timestamp: i64) -> TimestampSearch {
         let batches = &self.local.batches;
-        // The first batch's matching records may all be below the log start offset.
+        // Take two batches: the matching records of the first may all be below the log start
+        // offset.
         let indexes = batches.find_timestamp(timestamp).take(2);
         TimestampSearch {
             batches: indexes.filter_map(|index| batches.get(index)).collect(),
             log_start_offset: self.state.start_offset(),
             timestamp,
-            codec_bytes: self.local.space.codec_bytes,
+            codec_bytes: self.local.resources.codec_bytes,
         }
     }
 
@@ -42,7 +43,7 @@ impl TimestampSearch {
             let batch = RecordBatch::read(batch).ok()?;
             let (header, mut records) = (batch.header(), Records::of(&batch, self.codec_bytes));
             loop {
-                let record = records.skim().ok()??;
+                let record = records.next_summary().ok()??;
                 let offset = header.base_offset.saturating_add(record.offset_delta.into());
                 let timestamp = record.timestamp.as_millis();
                 if timestamp >= self.timestamp && offset >= self.log_start_offset {

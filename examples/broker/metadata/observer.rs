@@ -1,8 +1,8 @@
-//! Following the metadata log of Kafka's controllers, as an observer without a disk.
+//! Replicating the metadata log of Kafka's controllers, as a Raft observer that persists nothing.
 //!
 //! At each startup the broker fetches the latest snapshot and the log after it. Committed records
-//! go to the loader. The [member](super::member) applies the loader's updates independently, so a
-//! slow update never delays the discovery of the active controller.
+//! go to the `MetadataLoader`. The [`member`](super::member) module applies the loader's updates
+//! independently, so a slow update never delays the discovery of the active controller.
 
 use super::membership_error::MembershipError;
 use super::{ClusterArgs, Quorum};
@@ -87,7 +87,7 @@ fn config(args: &ClusterArgs, cluster_id: &str, random: &mut HostRandom) -> Repl
 
 impl Observer<'_> {
     async fn wait(&mut self) -> Result<(), MembershipError> {
-        self.report();
+        self.publish_state();
         let Some(deadline) = self.replica.next_deadline() else {
             return Err(MembershipError::log(format_args!("{:?}", self.replica.fatal())));
         };
@@ -157,7 +157,7 @@ impl Observer<'_> {
     }
 
     async fn send(&mut self, to: &Node, request: &Request) -> Result<Response, MembershipError> {
-        self.report();
+        self.publish_state();
         let address = || format!("{}:{}", to.host, to.port);
         let sent = self.connection.call(to, request, self.replica.config()).await;
         let failure = match &sent {
@@ -188,7 +188,7 @@ impl Observer<'_> {
     }
 
     /// Publishes the replica's view of the quorum. Called before each wait.
-    fn report(&mut self) {
+    fn publish_state(&mut self) {
         self.state.leader = self.replica.leader_node();
         self.state.kraft_version = self.replica.kraft_version().level();
         let is_new =

@@ -9,7 +9,7 @@
 use crate::config::{Defaults, TopicConfig, overrides_in};
 use crate::coordinator::Coordinators;
 use crate::internal::is_internal;
-use crate::log::{LogManager, Recovered, Unopened};
+use crate::log::{LogManager, RecoveryStats, UnopenedLog};
 use crate::memory::budget::Allocation;
 use crate::partition::{Partition, Replicas};
 use crate::stats::Stats;
@@ -33,7 +33,7 @@ const MAX_INTERNAL: usize = 8 << 10;
 /// The replicas that an update adds (`Some`) or removes, by topic and index.
 type ReplicaChanges = BTreeMap<TopicId, Vec<(i32, Option<Arc<Partition>>)>>;
 
-/// The parts of the broker that follow the metadata.
+/// The components of the broker that metadata updates are applied to.
 #[derive(Debug)]
 pub(crate) struct Publisher {
     pub(crate) cache: Arc<MetadataCache>,
@@ -44,21 +44,21 @@ pub(crate) struct Publisher {
     pub(crate) stats: Arc<Stats>,
     /// The default configs of topics and groups.
     pub(crate) defaults: Defaults,
-    /// The memory limit for topics without their records.
+    /// The memory limit for topics, excluding their records.
     pub(crate) topic_bytes_max: usize,
     /// The topic memory beyond `topic_bytes_max`, which counts against the memory for records.
     pub(crate) topic_memory: Mutex<Allocation>,
 }
 
 impl Publisher {
-    /// Recovers the logs of the first image, and applies it. No file is changed unless all logs are
-    /// valid. `is_unclean` is set for a member that registers without a clean shutdown, and so
-    /// leaves all ISRs.
+    /// Recovers the logs of the first image, and applies that image. No file is changed unless all
+    /// logs are valid. `is_unclean` is set for a broker in a cluster that registers after an
+    /// unclean shutdown, and so leaves all ISRs.
     pub(crate) fn open(&self, update: &ImageUpdate, is_unclean: bool) -> io::Result<()> {
         let steps = self.replicas.update(|replication, now| replication.apply(update, now));
         let high_watermarks = self.logs.high_watermarks()?;
         let mut verified = Vec::new();
-        for (ReplicaChange { id, topic, .. }, config) in self.opened(update.image(), &steps) {
+        for (ReplicaChange { id, topic, .. }, config) in self.replicas_to_open(update.image(), &steps) {
             let log = self.logs.verify(*id, topic, &config.log, &high_watermarks, is_unclean)?;
             verified.push((*id, log));
         }
@@ -77,8 +77,8 @@ impl Publisher {
     pub(crate) fn apply(&self, update: &ImageUpdate) {
         let steps = self.replicas.update(|replication, now| replication.apply(update, now));
         let (before, mut replicas) = (self.cache.topics(), ReplicaChanges::new());
-        for (ReplicaChange { id, topic, .. }, config) in self.opened(update.image(), &steps) {
-            // A replica whose storage has failed is opened again from its files.
+        for (ReplicaChange { id, topic, .. }, config) in self.replicas_to_open(update.image(), &steps) {
+            // A replica whose storage has failed is reopened from its files.
             if let Some(failed) = before.partition_by_id(*id) {
                 failed.remove(RemovalReason::StorageFailure);
             }
@@ -113,18 +113,18 @@ impl Publisher {
         flushed.and(checkpointed).and_then(|()| self.store.as_ref().map_or(Ok(()), |it| it.sync()))
     }
 
-    /// Whether there is memory for a topic to grow by `more` bytes. Beyond their own limit, topics
-    /// take up to half of the memory for records.
-    pub(super) fn has_room(&self, topics: &Topics, name: &str, more: usize) -> bool {
+    /// Whether there is memory for a topic to grow by `additional` bytes. Beyond `topic_bytes_max`,
+    /// topics may use up to half of the memory for records.
+    pub(super) fn has_capacity(&self, topics: &Topics, name: &str, additional: usize) -> bool {
         let records = &self.logs.clients.records;
-        let excess = (topics.memory + more).saturating_sub(self.topic_bytes_max);
-        let fits = excess <= records.max() / 2 && excess.min(more) <= records.available();
-        let is_needed = is_internal(name) && topics.by_name(name).is_none() && more < MAX_INTERNAL;
-        fits || more == 0 || is_needed
+        let excess = (topics.memory + additional).saturating_sub(self.topic_bytes_max);
+        let is_within_limit = excess <= records.max() / 2 && excess.min(additional) <= records.available();
+        let is_needed = is_internal(name) && topics.by_name(name).is_none() && additional < MAX_INTERNAL;
+        is_within_limit || additional == 0 || is_needed
     }
 
     /// The replicas that the steps open, each with the configs of its topic.
-    fn opened<'a>(
+    fn replicas_to_open<'a>(
         &'a self,
         image: &'a ClusterImage,
         steps: &'a [MetadataStep],
@@ -141,9 +141,9 @@ impl Publisher {
     fn open_log(
         &self,
         id: TopicIdPartition,
-        log: Unopened,
+        log: UnopenedLog,
         replicas: &mut ReplicaChanges,
-    ) -> io::Result<Recovered> {
+    ) -> io::Result<RecoveryStats> {
         let (log, recovered) = log.open(self.replicas.timestamp())?;
         let partition = Partition::new(id, log, &self.replicas);
         replicas.entry(id.topic_id).or_default().push((id.partition, Some(partition)));
@@ -212,7 +212,8 @@ impl Publisher {
         }
     }
 
-    /// The topics of the new image, with their configs and with these changes of their replicas.
+    /// Builds the topics of the new image, with their configs, and with the added and removed
+    /// `replicas`.
     fn next_topics(
         &self,
         before: &Topics,
@@ -257,7 +258,7 @@ impl Publisher {
 
     fn topic_config(&self, image: &ClusterImage, topic: &str) -> Arc<TopicConfig> {
         let overrides = overrides_in(image, ConfigResourceType::TOPIC, topic);
-        Arc::new(TopicConfig::restore(&self.defaults.at(image, self.cache.node.id), overrides))
+        Arc::new(TopicConfig::restore(&self.defaults.with_dynamic_configs(image, self.cache.node.id), overrides))
     }
 
     fn rename_stray_logs(&self, image: &ClusterImage) {
@@ -273,8 +274,8 @@ impl Publisher {
 /// its configs change.
 fn warn_of_ignored_configs(topic: &Topic, before: Option<&Topic>) {
     let ignored = |topic: &Topic| {
-        let is_here = topic.replicas.iter().any(Option::is_some);
-        topic.config.ignored().filter(|_| is_here).collect::<Vec<_>>().join(", ")
+        let has_local_replica = topic.replicas.iter().any(Option::is_some);
+        topic.config.ignored().filter(|_| has_local_replica).collect::<Vec<_>>().join(", ")
     };
     let names = ignored(topic);
     if !names.is_empty() && before.is_none_or(|before| ignored(before) != names) {

@@ -4,7 +4,7 @@ use bytes::{Bytes, BytesMut};
 use std::io;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-/// The largest request that is accepted. A client's batches together are a few megabytes at most.
+/// The maximum request size. The batches of one `Produce` request are a few megabytes at most.
 pub(crate) const MAX_REQUEST: usize = 32 << 20;
 
 /// The initial buffer size for a frame, enough for a batch of the Java producer's default size. The
@@ -13,13 +13,14 @@ const FIRST_ALLOCATION: usize = 32 << 10;
 
 /// A frame that is being received.
 #[derive(Debug)]
-pub(crate) struct Incoming {
+pub(crate) struct IncomingFrame {
     pub(crate) len: usize,
     bytes: BytesMut,
 }
 
-impl Incoming {
-    /// Waits for a frame to begin; `None` when the peer has closed between two frames.
+impl IncomingFrame {
+    /// Reads the length prefix of the next frame. Returns `None` if the peer has closed the
+    /// connection between frames.
     pub(crate) async fn begin(
         stream: &mut (impl AsyncRead + Unpin),
         max: usize,
@@ -35,7 +36,7 @@ impl Incoming {
     }
 
     /// Reads more of the frame. Returns the number of bytes read, which is 0 once it is complete.
-    pub(crate) async fn take(
+    pub(crate) async fn read_more(
         &mut self,
         stream: &mut (impl AsyncRead + Unpin),
     ) -> io::Result<usize> {
@@ -65,12 +66,12 @@ fn invalid_length(claimed: i32, max: usize) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("received {reason}"))
 }
 
-/// Reads one frame; `None` when the peer has closed between two frames.
+/// Reads one frame. Returns `None` if the peer has closed the connection between frames.
 pub(crate) async fn read(
     stream: &mut (impl AsyncRead + Unpin),
     max: usize,
 ) -> io::Result<Option<Bytes>> {
-    let Some(mut frame) = Incoming::begin(stream, max).await? else { return Ok(None) };
-    while frame.take(stream).await? > 0 {}
+    let Some(mut frame) = IncomingFrame::begin(stream, max).await? else { return Ok(None) };
+    while frame.read_more(stream).await? > 0 {}
     Ok(Some(frame.finish()))
 }

@@ -1,4 +1,4 @@
-//! Accepting connections, and serving each one's requests in order.
+//! Accepting connections, and serving the requests of each connection in order.
 
 use super::connections::{Connection, Connections};
 use super::memory_pool::Reservation;
@@ -19,20 +19,20 @@ use tokio::time::sleep;
 /// How often a connection with unread requests is checked for a disconnect while a fetch waits.
 const DISCONNECT_CHECK: Duration = Duration::from_secs(1);
 
-static REFUSED: RateLimitedWarning = RateLimitedWarning::new();
+static ACCEPT_FAILED: RateLimitedWarning = RateLimitedWarning::new();
 
 /// The client at the other end of a connection.
 #[derive(Debug)]
 pub(crate) struct Peer {
     /// The local address of the connection, at which the client is known to reach the broker.
     pub(crate) local_address: SocketAddr,
-    /// The client's own address.
-    pub(crate) from: SocketAddr,
-    /// The program that connected, from its `ApiVersions` request.
+    /// The client's address.
+    pub(crate) remote_address: SocketAddr,
+    /// The counters for the client software name and version in the `ApiVersions` request.
     pub(crate) client: Arc<Client>,
     /// The memory for the response to the current request.
     pub(crate) response: Option<Reservation>,
-    /// The working memory of the current request, and the size of its part that is not for records.
+    /// The working memory of the current request, and how many of its bytes are not for records.
     pub(crate) work: Option<(Reservation, usize)>,
 }
 
@@ -86,7 +86,7 @@ impl<H: Handler> Server<H> {
             let (stream, client) = match listener.accept().await {
                 Ok(accepted) => accepted,
                 Err(error) => {
-                    REFUSED.warn(format_args!("no connection is accepted: {error}"));
+                    ACCEPT_FAILED.warn(format_args!("no connection is accepted: {error}"));
                     sleep(Duration::from_millis(100)).await;
                     continue;
                 }
@@ -105,12 +105,13 @@ impl<H: Handler> Server<H> {
         }
     }
 
-    /// Serves one connection until the peer leaves or sends a request that has no valid response.
+    /// Serves one connection until the peer disconnects or sends a request that has no valid
+    /// response.
     async fn serve(&self, connection: &Connection, mut stream: TcpStream) -> io::Result<()> {
         stream.set_nodelay(true)?;
         let mut peer = Peer {
             local_address: stream.local_addr()?,
-            from: stream.peer_addr()?,
+            remote_address: stream.peer_addr()?,
             client: self.stats.client("", ""),
             response: None,
             work: None,
@@ -127,7 +128,7 @@ impl<H: Handler> Server<H> {
                 Preamble::read(&request).is_ok_and(|it| it.api_key == ApiKey::Produce as i16);
             let reply = tokio::select! {
                 biased;
-                // Boxed, so that an idle connection is small.
+                // Boxed, so that the future of an idle connection is small.
                 reply = Box::pin(self.handler.handle(&mut peer, request, received)) => reply,
                 // Dropping the request's future aborts a waiting fetch.
                 () = disconnected(&stream), if !is_produce => return Ok(()),

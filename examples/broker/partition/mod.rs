@@ -1,13 +1,14 @@
-//! This broker's replicas. A [`Partition`] is the handle of one replica. It has the replica's log
-//! behind a lock, and refers to the shared [`Replicas`], which track leaders and high watermarks.
+//! This broker's replicas. A [`Partition`] is the handle of one replica. It holds the replica's log
+//! in a mutex, and refers to the shared [`Replicas`], which track leaders and high watermarks.
 //!
 //! Locks are taken in this order: a coordinator's shard, a log, the replicas, the fetch sessions.
 //! Only the lock of a log is held during I/O.
 //!
-//! | file | has |
+//! | file | contains |
 //! | --- | --- |
 //! | `mod.rs` | the leader's appends, which complete at the high watermark, and reads |
 //! | [`coordinator`] | a coordinator's access to its partition |
+//! | [`follower`] | a follower's appends and truncations |
 //! | [`retention`] | moving the log start offset, and compaction |
 //! | [`replicas`] | the crate's `Replication`, its effects and its deadlines |
 
@@ -52,9 +53,9 @@ pub(crate) struct Partition {
     changed: Notify,
 }
 
-/// A batch that is in the leader's log.
+/// The result of an append to the leader's log.
 #[derive(Debug)]
-pub(crate) struct Written {
+pub(crate) struct AppendResult {
     pub(crate) appended: Appended,
     pub(crate) log_start_offset: i64,
     pub(crate) commit: Commit,
@@ -73,7 +74,7 @@ impl Partition {
         lock(&self.log)
     }
 
-    /// Applies the partition's first registration.
+    /// Applies the first `PartitionRegistration` that the metadata has for this replica.
     pub(crate) fn open(self: &Arc<Self>, change: ReplicaChange) {
         self.replicas.register(self);
         let mut log = self.log();
@@ -84,7 +85,7 @@ impl Partition {
         }
     }
 
-    /// Applies a later registration, which may change the leader or the ISR.
+    /// Applies a later `PartitionRegistration`, which may change the leader or the ISR.
     pub(crate) fn update(&self, change: ReplicaChange) {
         let mut log = self.log();
         if let Err(error) = self.replicas.update(|it, now| it.update(change, &mut log.state, now)) {
@@ -114,11 +115,11 @@ impl Partition {
         flushed
     }
 
-    /// Calls `act` with the log's current state. `act` must not append.
-    pub(crate) fn with_log<T>(&self, act: impl FnOnce(&mut PartitionLog) -> T) -> T {
+    /// Calls `call` with the log's current state. `call` must not append.
+    pub(crate) fn with_log<T>(&self, call: impl FnOnce(&mut PartitionLog) -> T) -> T {
         let mut log = self.log();
         self.replicas.sync(self.id, &mut log.state);
-        log.write(Priority::Normal, self.replicas.timestamp(), |state, _| act(state))
+        log.write(Priority::Normal, self.replicas.timestamp(), |state, _| call(state))
     }
 
     /// Appends a produced batch. With `timeout_ms` the write waits for replication (`acks=all`).
@@ -128,7 +129,7 @@ impl Partition {
         batch: &ValidBatch<'_>,
         admitted: Option<Admitted>,
         timeout_ms: Option<i32>,
-    ) -> Result<Written, LogError> {
+    ) -> Result<AppendResult, LogError> {
         self.write(timeout_ms, |state, now, store| state.append(batch, admitted, now, store))
     }
 
@@ -143,7 +144,7 @@ impl Partition {
         &self,
         timeout_ms: Option<i32>,
         append: impl FnOnce(&mut PartitionLog, Timestamp, Store<'_>) -> Result<Appended, LogError>,
-    ) -> Result<Written, LogError> {
+    ) -> Result<AppendResult, LogError> {
         let (mut log, now) = (self.log(), self.replicas.timestamp());
         let pending = self.replicas.begin_append(&log.state, timeout_ms);
         let pending = pending.map_err(|code| LogError::Storage { code })?;
@@ -151,7 +152,7 @@ impl Partition {
             log.write(Priority::Normal, now, |state, store| append(state, now, store))?;
         let commit = self.replicas.appended(pending, &mut log.state, &appended);
         self.enforce_retention_bytes(&mut log);
-        Ok(Written { appended, log_start_offset: log.state.start_offset(), commit })
+        Ok(AppendResult { appended, log_start_offset: log.state.start_offset(), commit })
     }
 
     /// Serves one partition of a consumer's or a follower's fetch, with at most `max_bytes`. With

@@ -1,6 +1,6 @@
 //! Parses the syntax of RE2J 1.8 (<https://github.com/google/re2/wiki/Syntax>).
 //!
-//! Only whole matches count, so captures and greediness are read and dropped. Each function
+//! Only full matches are needed, so captures and greediness are parsed and discarded. Each function
 //! returns `None` if the expression is invalid or exceeds a limit.
 
 use super::Alphabet;
@@ -10,7 +10,7 @@ use std::collections::HashSet;
 
 /// RE2J's limit on `{n,m}`.
 const MAX_REPEAT: u32 = 1_000;
-/// How deep groups may nest. The parser and the engine's compiler are recursive.
+/// The maximum nesting depth of groups. The parser and the engine's compiler are recursive.
 const MAX_DEPTH: usize = 100;
 /// The work limit for character classes, counted in ranges and case-folded characters.
 const MAX_WORK: usize = 2_000_000;
@@ -155,7 +155,7 @@ impl<'a> Parser<'a> {
             let quoted = self.until(r"\E").unwrap_or_else(|| std::mem::take(&mut self.rest));
             for literal in quoted.chars().map(u32::from) {
                 parts
-                    .push(Hir::class(Class::Unicode(self.finish(range(literal, literal), false)?)));
+                    .push(Hir::class(Class::Unicode(self.finish_class(range(literal, literal), false)?)));
             }
         } else {
             parts.push(Hir::class(Class::Unicode(self.class()?)));
@@ -207,12 +207,12 @@ impl<'a> Parser<'a> {
             let newline = range('\n'.into(), '\n'.into());
             let excluded =
                 if self.flags.dot_matches_newline { ClassUnicode::empty() } else { newline };
-            self.finish(excluded, true)
+            self.finish_class(excluded, true)
         } else if self.is_at_named_class() {
             self.named_class()
         } else {
             let literal = self.character()?;
-            self.finish(range(literal, literal), false)
+            self.finish_class(range(literal, literal), false)
         }
     }
 
@@ -223,7 +223,7 @@ impl<'a> Parser<'a> {
         // A `]` that comes first is a literal.
         loop {
             all.union(&self.bracketed_item()?);
-            self.spend(all.ranges().len())?;
+            self.add_work(all.ranges().len())?;
             if self.eat("]") {
                 return Some(self.negated_if(all, is_negated));
             }
@@ -234,7 +234,7 @@ impl<'a> Parser<'a> {
         if self.rest.starts_with("[:") && self.rest.contains(":]") {
             let name = self.until(":]")?.strip_prefix("[:")?;
             let (name, is_negated) = without_caret(name);
-            return self.finish(posix(name)?, is_negated);
+            return self.finish_class(posix(name)?, is_negated);
         }
         if self.is_at_named_class() {
             return self.named_class();
@@ -242,7 +242,7 @@ impl<'a> Parser<'a> {
         let first = self.character()?;
         let is_range = !self.rest.starts_with("-]") && self.eat("-");
         let last = if is_range { self.character()? } else { first };
-        self.finish((first <= last).then(|| range(first, last))?, false)
+        self.finish_class((first <= last).then(|| range(first, last))?, false)
     }
 
     fn is_at_named_class(&self) -> bool {
@@ -250,21 +250,21 @@ impl<'a> Parser<'a> {
         escaped.is_some_and(|it| it.starts_with(['d', 'D', 's', 'S', 'w', 'W', 'p', 'P']))
     }
 
-    /// `\d`, `\pL`, `\P{Greek}` and the like.
+    /// Parses a named class, such as `\d`, `\pL` or `\P{Greek}`.
     fn named_class(&mut self) -> Option<ClassUnicode> {
         self.eat("\\");
         let letter = self.next()?;
         let is_negated = letter.is_ascii_uppercase();
         if let Some(class) = perl(letter.to_ascii_lowercase()) {
-            return self.finish(class, is_negated);
+            return self.finish_class(class, is_negated);
         }
         let name =
             if self.eat("{") { self.until("}")?.to_owned() } else { self.next()?.to_string() };
         let (name, has_caret) = without_caret(&name);
-        self.finish(unicode(name)?, is_negated != has_caret)
+        self.finish_class(unicode(name)?, is_negated != has_caret)
     }
 
-    /// A code point, plain or escaped.
+    /// Parses a code point, plain or escaped.
     fn character(&mut self) -> Option<u32> {
         if !self.eat("\\") {
             return self.next().map(u32::from);
@@ -296,12 +296,13 @@ impl<'a> Parser<'a> {
         u32::from_str_radix(digits, radix).ok().filter(|_| !digits.starts_with('+'))
     }
 
-    /// Applies the flag `i`, and then the negation.
-    fn finish(&mut self, mut class: ClassUnicode, is_negated: bool) -> Option<ClassUnicode> {
-        self.spend(class.ranges().len())?;
+    /// Restricts a class to the alphabet, case-folds it if the flag `i` is set, and then negates it
+    /// if `is_negated`.
+    fn finish_class(&mut self, mut class: ClassUnicode, is_negated: bool) -> Option<ClassUnicode> {
+        self.add_work(class.ranges().len())?;
         class.intersect(&self.alphabet);
         if self.flags.ignore_case {
-            self.spend(class.iter().map(ClassUnicodeRange::len).sum())?;
+            self.add_work(class.iter().map(ClassUnicodeRange::len).sum())?;
             class.case_fold_simple();
         }
         Some(self.negated_if(class, is_negated))
@@ -315,7 +316,7 @@ impl<'a> Parser<'a> {
         class
     }
 
-    fn spend(&mut self, work: usize) -> Option<()> {
+    fn add_work(&mut self, work: usize) -> Option<()> {
         self.work += work;
         (self.work <= MAX_WORK).then_some(())
     }

@@ -29,7 +29,7 @@ impl RecordCodec for Codec {
         each: &mut dyn FnMut(RecordSummary) -> Result<(), LogError>,
     ) -> Result<(), LogError> {
         let mut records = Records::of(batch, self.0);
-        while let Some(record) = records.skim().map_err(|error| codec_error(&error))? {
+        while let Some(record) = records.next_summary().map_err(|error| codec_error(&error))? {
             each(record)?;
         }
         Ok(())
@@ -66,7 +66,7 @@ pub(crate) struct Stream<'a> {
     source: Decoder<'a>,
     left: i32,
     limit: usize,
-    /// The current record, as an uncompressed batch of its own, which the crate can read.
+    /// The current record, wrapped in an uncompressed batch so that `RecordBatch` can parse it.
     current: Vec<u8>,
 }
 
@@ -78,7 +78,8 @@ impl<'a> Records<'a> {
         }
         let (head, compressed) = batch.bytes().split_at(batch_fields::RECORDS);
         let mut current = head.to_vec();
-        // The validator reads a batch as if a producer had not set the flag for the append time.
+        // Take the timestamp type from `header`, not from the bytes: the validator ignores a
+        // `LogAppendTime` flag that a producer has set.
         let is_append_time = header.timestamp_type == TimestampType::LogAppendTime;
         let flag = if is_append_time { batch_fields::APPEND_TIME } else { 0 };
         batch_fields::set_attributes(
@@ -101,9 +102,9 @@ impl<'a> Records<'a> {
     }
 
     /// Validates and summarizes the next record without buffering it, so it may have any size.
-    pub(crate) fn skim(&mut self) -> io::Result<Option<RecordSummary>> {
+    pub(crate) fn next_summary(&mut self) -> io::Result<Option<RecordSummary>> {
         if let Self::Compressed(stream) = self {
-            return stream.skim();
+            return stream.next_summary();
         }
         Ok(self.next()?.map(RecordSummary::from))
     }
@@ -114,7 +115,7 @@ impl Stream<'_> {
     fn begin_record(&mut self) -> io::Result<Option<u32>> {
         if self.left > 0 {
             self.left -= 1;
-            return read_length(&mut self.source)?.ok_or_else(negative).map(Some);
+            return read_length(&mut self.source)?.ok_or_else(negative_length).map(Some);
         }
         match self.source.fill_buf()? {
             [] => Ok(None),
@@ -135,7 +136,7 @@ impl Stream<'_> {
         records.and_then(|mut records| records.next().transpose()).map_err(invalid)
     }
 
-    fn skim(&mut self) -> io::Result<Option<RecordSummary>> {
+    fn next_summary(&mut self) -> io::Result<Option<RecordSummary>> {
         let Some(size) = self.begin_record()? else { return Ok(None) };
         let record = &mut (&mut self.source).take(size.into());
         record.read_exact(&mut [0])?; // The attributes.
@@ -143,8 +144,8 @@ impl Stream<'_> {
         let offset_delta = i32::try_from(read_signed(record, i32::BITS)?).map_err(invalid)?;
         let has_key = skip_field(record)?;
         skip_field(record)?;
-        for _ in 0..read_length(record)?.ok_or_else(negative)? {
-            skip_field(record)?.then_some(()).ok_or_else(negative)?;
+        for _ in 0..read_length(record)?.ok_or_else(negative_length)? {
+            skip_field(record)?.then_some(()).ok_or_else(negative_length)?;
             skip_field(record)?;
         }
         if record.limit() > 0 {
@@ -166,7 +167,7 @@ impl Stream<'_> {
 fn read_length(source: &mut impl Read) -> io::Result<Option<u32>> {
     match read_signed(source, i32::BITS)? {
         -1 => Ok(None),
-        length => u32::try_from(length).map(Some).map_err(|_| negative()),
+        length => u32::try_from(length).map(Some).map_err(|_| negative_length()),
     }
 }
 
@@ -185,7 +186,7 @@ fn skip_field(source: &mut impl BufRead) -> io::Result<bool> {
     Ok(true)
 }
 
-fn negative() -> io::Error {
+fn negative_length() -> io::Error {
     invalid("a length in a record is negative")
 }
 

@@ -11,7 +11,7 @@ use std::net::SocketAddr;
 
 /// A transactional producer of one partition.
 #[derive(Debug)]
-pub(crate) struct Transactional {
+pub(crate) struct TransactionalProducer {
     pub(crate) client: Client,
     name: TransactionalId,
     pub(crate) id: i64,
@@ -22,7 +22,7 @@ pub(crate) struct Transactional {
     is_transaction_v2: bool,
 }
 
-impl Transactional {
+impl TransactionalProducer {
     /// Connects, and sends `InitProducerId`.
     pub(crate) async fn init(
         address: SocketAddr,
@@ -44,7 +44,8 @@ impl Transactional {
             .with_transaction_timeout_ms(timeout_ms)
             .with_producer_id((-1).into())
             .with_producer_epoch(-1);
-        // An open transaction is aborted first.
+        // If a transaction is ongoing, the first attempt aborts it and gets
+        // `CONCURRENT_TRANSACTIONS`.
         for _ in 0..2 {
             let response = client.call(4, &request).await?;
             match response.error_code {
@@ -66,7 +67,7 @@ impl Transactional {
         Err("no end of concurrent transactions".into())
     }
 
-    /// Continues as a client that knows `transaction.version` 2.
+    /// Switches the producer to `transaction.version` 2.
     #[cfg(test)]
     pub(crate) fn with_transaction_v2(self) -> Self {
         Self { is_transaction_v2: true, ..self }

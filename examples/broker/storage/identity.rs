@@ -11,19 +11,19 @@ use std::path::{Path, PathBuf};
 
 /// Checks that a data directory is new, or was written in the same mode (single node or cluster).
 /// Changes nothing.
-pub(crate) fn check_mode(root: &Path, is_member: bool) -> io::Result<()> {
+pub(crate) fn check_mode(root: &Path, is_clustered: bool) -> io::Result<()> {
     let names = disk::names(root)?;
     let has = |name: &str| names.iter().any(|it| it == name);
-    let is_kafkas = |name: &String| root.join(name).join("partition.metadata").exists();
-    let reason = if has("__cluster_metadata-0") || names.iter().any(is_kafkas) {
+    let is_kafka_partition = |name: &String| root.join(name).join("partition.metadata").exists();
+    let reason = if has("__cluster_metadata-0") || names.iter().any(is_kafka_partition) {
         "it belongs to Apache Kafka, whose files this broker does not open. Choose an empty \
          --data-dir, and move partitions with kafka-reassign-partitions.sh"
-    } else if !is_member && has(MetaProperties::FILE) {
+    } else if !is_clustered && has(MetaProperties::FILE) {
         "it belongs to a member of a cluster. Pass --controllers, --cluster-id and --id, or choose \
          another --data-dir"
-    } else if is_member && has("metadata.journal") {
+    } else if is_clustered && has("metadata.journal") {
         "it belongs to a single node. Start without --controllers, or choose an empty --data-dir"
-    } else if is_member && has("topics") && !has(MetaProperties::FILE) {
+    } else if is_clustered && has("topics") && !has(MetaProperties::FILE) {
         "it has logs, but no meta.properties that names their cluster. Restore that file, or choose \
          an empty --data-dir"
     } else {
@@ -32,7 +32,7 @@ pub(crate) fn check_mode(root: &Path, is_member: bool) -> io::Result<()> {
     Err(damaged(root, reason))
 }
 
-/// The identity of a broker's data directory, which it registers with the controller.
+/// The identity of a broker's data directory, which the broker registers with the controller.
 #[derive(Clone, Debug)]
 pub(crate) struct Identity {
     root: PathBuf,
@@ -81,7 +81,7 @@ impl Identity {
 
     /// Writes `meta.properties` and deletes the clean shutdown file, before any log is written.
     /// This is not called if the cluster rejects the broker, so a mistyped id is not persisted.
-    pub(crate) fn begin(&self) -> io::Result<()> {
+    pub(crate) fn mark_running(&self) -> io::Result<()> {
         if let Some(content) = &self.unwritten {
             self.write(MetaProperties::FILE, content)?;
         }
@@ -90,7 +90,7 @@ impl Identity {
     }
 
     /// Writes the clean shutdown file, which records that all logs are flushed.
-    pub(crate) fn finish(&self, broker_epoch: i64) -> io::Result<()> {
+    pub(crate) fn mark_clean_shutdown(&self, broker_epoch: i64) -> io::Result<()> {
         self.write(CleanShutdown::FILE, &CleanShutdown { broker_epoch }.to_file())
     }
 
@@ -106,7 +106,7 @@ impl Identity {
     }
 }
 
-/// Makes the entries of a directory durable, where the system can.
+/// Fsyncs a directory. Does nothing except on Unix.
 fn sync(directory: &Path) -> io::Result<()> {
     if cfg!(unix) {
         File::open(directory)?.sync_all().map_err(with_path(directory))
@@ -125,18 +125,18 @@ mod tests {
     }
 
     #[test]
-    fn a_shutdown_is_clean_only_from_its_end_to_the_next_write() {
+    fn the_clean_shutdown_file_is_written_at_shutdown_and_deleted_at_startup() {
         let directory = Directory::new("identity").unwrap();
         let root = directory.path();
         fs::create_dir_all(root).unwrap();
         open(root, "mistyped", 7).unwrap();
         let first = open(root, "cluster", 7).unwrap();
-        first.begin().unwrap();
+        first.mark_running().unwrap();
         assert_eq!(open(root, "cluster", 7).unwrap().previous_epoch, None);
-        first.finish(40).unwrap();
+        first.mark_clean_shutdown(40).unwrap();
         let second = open(root, "cluster", 7).unwrap();
         assert_eq!((second.directory_id, second.previous_epoch), (first.directory_id, Some(40)));
-        second.begin().unwrap();
+        second.mark_running().unwrap();
         assert_eq!(open(root, "cluster", 7).unwrap().previous_epoch, None);
         for (cluster_id, node_id) in [("other", 7), ("cluster", 8)] {
             let error = open(root, cluster_id, node_id).unwrap_err().to_string();
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn each_mode_refuses_the_directories_of_others() {
+    fn a_data_directory_of_another_mode_or_of_kafka_is_rejected() {
         for (path, opens) in [
             ("lock", [true, true]),
             ("metadata.journal", [true, false]),

@@ -25,11 +25,11 @@ const POLICY_VIOLATION: i16 = 44;
 
 pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Failure> {
     let mut client = Client::connect(test_broker.address).await?;
-    compacted(checks, test_broker, &mut client).await?;
-    expired(checks, test_broker, &mut client).await?;
-    deleted(checks, &mut client).await?;
-    directories(checks, &mut client).await?;
-    pages(checks, &mut client).await
+    compaction(checks, test_broker, &mut client).await?;
+    time_based_retention(checks, test_broker, &mut client).await?;
+    delete_records(checks, &mut client).await?;
+    describe_log_dirs(checks, &mut client).await?;
+    pagination(checks, &mut client).await
 }
 
 /// The offsets and keys of all records in partition 0.
@@ -67,16 +67,16 @@ pub(super) fn keyed(key: &[u8], timestamp: i64) -> Result<Bytes, Failure> {
     Ok(encode_records(header, [(key, Some(&b"value"[..]))])?.into())
 }
 
-async fn compacted(
+async fn compaction(
     checks: &mut Checks,
     test_broker: &TestBroker,
     client: &mut Client,
 ) -> Result<(), Failure> {
-    // Each record is more than a millisecond later than the one before, and begins a segment.
+    // The timestamps are more than `segment.ms` apart, so each record rolls a new segment.
     let overrides = [("cleanup.policy", "compact"), ("segment.ms", "1")];
     let topic = create_with(client, "compacted", &overrides).await?;
     let (error, _) = client.produce(&topic, 0, batch(&[1], 1)?).await?;
-    checks.equal(error, 87, "a compacted topic refuses a record without a key");
+    checks.equal(error, 87, "a compacted topic rejects a record without a key");
     for (number, key) in (0..).zip([b"a", b"b", b"a", b"b", b"a"]) {
         client.produce(&topic, 0, keyed(key, 10 * number)?).await?;
     }
@@ -85,14 +85,14 @@ async fn compacted(
     checks.equal(
         keys(client, &topic).await?,
         expected.to_vec(),
-        "of each key the last value stays, beside those in the last segment",
+        "compaction keeps each key's latest value, and the active segment",
     );
     let (error, _) = delete(client, 2, &topic, 1).await?;
-    checks.equal(error, POLICY_VIOLATION, "no client deletes records there");
+    checks.equal(error, POLICY_VIOLATION, "DeleteRecords is rejected on a compacted topic");
     Ok(())
 }
 
-async fn expired(
+async fn time_based_retention(
     checks: &mut Checks,
     test_broker: &TestBroker,
     client: &mut Client,
@@ -102,9 +102,9 @@ async fn expired(
     scheduler::enforce_retention(&test_broker.broker.topics());
     let mut fetcher = Fetcher::connect(test_broker.address, BY_ID).await?;
     let reply = fetcher.fetch(&[(&topic, 0, 0)]).await?;
-    checks.equal(reply.errors(), vec![(0, OUT_OF_RANGE)], "records go when they reach their age");
+    checks.equal(reply.errors(), vec![(0, OUT_OF_RANGE)], "records are deleted after retention.ms");
     let reply = client.produce(&topic, 0, keyed(b"old", 1)?).await?;
-    checks.equal(reply, (0, 1), "and the next one has the next offset");
+    checks.equal(reply, (0, 1), "the log end offset is preserved");
     Ok(())
 }
 
@@ -126,7 +126,7 @@ async fn delete(
     Ok((reply.error_code, reply.low_watermark))
 }
 
-async fn deleted(checks: &mut Checks, client: &mut Client) -> Result<(), Failure> {
+async fn delete_records(checks: &mut Checks, client: &mut Client) -> Result<(), Failure> {
     let topic = client.create("deleted", 1).await?;
     for _ in 0..5 {
         client.produce(&topic, 0, keyed(b"key", 1)?).await?;
@@ -144,17 +144,17 @@ async fn deleted(checks: &mut Checks, client: &mut Client) -> Result<(), Failure
         checks.equal(
             found,
             (vec![(0, error)], is_there),
-            format_args!("a reader of {offset} sees it"),
+            format_args!("a fetch at offset {offset} respects the log start offset"),
         );
     }
-    checks.equal(delete(client, 2, &topic, 6).await?, (OUT_OF_RANGE, -1), "not beyond the end");
+    checks.equal(delete(client, 2, &topic, 6).await?, (OUT_OF_RANGE, -1), "an offset past the end fails");
     checks.equal(delete(client, 2, &topic, -1).await?, (0, 5), "-1 deletes all");
     let unknown = TestTopic { name: StrBytes::from_static_str("no-such"), ..topic };
-    checks.equal(delete(client, 2, &unknown, 0).await?.0, UNKNOWN_TOPIC, "of a topic that exists");
+    checks.equal(delete(client, 2, &unknown, 0).await?.0, UNKNOWN_TOPIC, "an unknown topic fails");
     Ok(())
 }
 
-async fn directories(checks: &mut Checks, client: &mut Client) -> Result<(), Failure> {
+async fn describe_log_dirs(checks: &mut Checks, client: &mut Client) -> Result<(), Failure> {
     let topic = client.create("sized", 2).await?;
     let records = keyed(b"key", 1)?;
     client.produce(&topic, 1, records.clone()).await?;
@@ -180,7 +180,7 @@ async fn directories(checks: &mut Checks, client: &mut Client) -> Result<(), Fai
     Ok(())
 }
 
-async fn pages(checks: &mut Checks, client: &mut Client) -> Result<(), Failure> {
+async fn pagination(checks: &mut Checks, client: &mut Client) -> Result<(), Failure> {
     client.create("paged-1", 3).await?;
     client.create("paged-2", 2).await?;
     let names = ["paged-2", "paged-0", "paged-1"].map(StrBytes::from_static_str);
@@ -211,6 +211,6 @@ async fn pages(checks: &mut Checks, client: &mut Client) -> Result<(), Failure> 
         vec![topic("paged-1", 0, &[2]), topic("paged-2", 0, &[0])],
         vec![topic("paged-2", 0, &[1])],
     ];
-    checks.equal(pages, expected, "DescribeTopicPartitions goes on where its last page ended");
+    checks.equal(pages, expected, "DescribeTopicPartitions resumes at its cursor");
     Ok(())
 }

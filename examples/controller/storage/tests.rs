@@ -23,8 +23,8 @@ struct TempDir(PathBuf);
 
 impl TempDir {
     fn new(name: &str) -> Self {
-        let own = format!("kafka-coordination-{}-{name}", std::process::id());
-        Self(std::env::temp_dir().join(own))
+        let unique = format!("kafka-coordination-{}-{name}", std::process::id());
+        Self(std::env::temp_dir().join(unique))
     }
 
     /// Opens the directory. A new one is formatted for a standalone node.
@@ -110,7 +110,7 @@ fn a_new_directory_is_formatted_once() {
 }
 
 #[test]
-fn a_log_that_is_cut_anywhere_keeps_the_batches_before() {
+fn a_log_truncated_at_any_byte_keeps_its_complete_batches() {
     let dir = TempDir::new("cut");
     let mut disk = dir.open().unwrap().disk;
     let log = dir.file("00000000000000000000.log");
@@ -153,11 +153,11 @@ fn meta_properties_is_read_as_java_reads_it() {
         assert_eq!(dir.open().unwrap().meta, meta, "{}", content.escape_ascii());
     }
     fs::write(&path, format!("{string}node.id=2\n")).unwrap();
-    assert!(dir.open().is_err(), "the last value counts");
+    assert!(dir.open().is_err(), "the last value of a key wins");
 }
 
 #[test]
-fn voters_in_the_log_are_read_again() {
+fn the_voter_set_is_recovered_from_the_log() {
     let dir = TempDir::new("voters");
     let Recovered { mut disk, storage, .. } = dir.open().unwrap();
     let voters = storage.control.voters().clone();
@@ -189,7 +189,7 @@ fn the_election_state_survives_a_restart() {
     fs::write(dir.file("quorum-state.tmp"), "{").unwrap();
     assert_eq!(dir.open().unwrap().storage.election, Some(election));
     fs::write(dir.file("quorum-state"), "{").unwrap();
-    assert!(dir.open().is_err(), "a promise that cannot be read is not forgotten");
+    assert!(dir.open().is_err(), "an unreadable election state is an error");
 }
 
 #[test]
@@ -226,7 +226,7 @@ fn the_log_before_a_snapshot_is_deleted() {
 }
 
 #[test]
-fn a_crash_between_the_new_file_and_the_old_one_loses_nothing() {
+fn a_crash_while_deleting_the_log_prefix_loses_no_records() {
     let dir = TempDir::new("between");
     let Recovered { mut disk, storage, .. } = dir.open().unwrap();
     append(&mut disk, 1, 3);
@@ -303,7 +303,7 @@ fn another_nodes_directory_is_refused() {
     assert!(dir.open().is_err());
     fs::write(&meta, content).unwrap();
     OpenOptions::new().append(true).open(&meta).unwrap().write_all(b"more=1\n").unwrap();
-    assert!(dir.open().is_ok(), "what is not known is passed over");
+    assert!(dir.open().is_ok(), "unknown properties are ignored");
 }
 
 #[test]

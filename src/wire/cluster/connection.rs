@@ -4,7 +4,7 @@ use crate::error_code::ErrorCode;
 use crate::producer::ProducerIdBlock;
 use crate::wire::encode::malformed;
 use crate::wire::transaction::{allocate_producer_ids, allocated_producer_ids};
-use crate::wire::{Preamble, WireError, encode_request, guard, str_bytes};
+use crate::wire::{Preamble, WireError, encode_request, validation, str_bytes};
 use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
 use core::fmt;
@@ -45,7 +45,8 @@ impl<T> Call<T> {
     /// [`decode_response`](crate::wire::decode_response).
     ///
     /// # Errors
-    /// The response is malformed, or belongs to another request. Close the connection then.
+    /// The response is malformed, or belongs to another request. In that case, close the
+    /// connection.
     pub fn decode(&self, response: &Bytes) -> Result<T, WireError> {
         (self.decode)(self.preamble, response)
     }
@@ -164,8 +165,8 @@ impl ControllerConnection {
         header
             .encode(&mut bytes, R::header_version(version))
             .map_err(malformed(R::KEY, version))?;
-        // The versions that `kafka-protocol` lacks add only tagged fields. The caller sets those
-        // fields.
+        // The versions that `kafka-protocol` lacks add only tagged fields, which the caller has put
+        // into `unknown_tagged_fields`.
         body.encode(&mut bytes, version.min(R::VERSIONS.max))
             .map_err(malformed(R::KEY, version))?;
         Ok(Call { preamble: Preamble::read(&bytes)?, bytes: bytes.freeze(), decode })
@@ -176,7 +177,7 @@ pub(super) fn decode<R: Request>(
     preamble: Preamble,
     bytes: &Bytes,
 ) -> Result<R::Response, WireError> {
-    let (header, body) = guard::check_controller_response(bytes, R::KEY, preamble.api_version)?
+    let (header, body) = validation::check_controller_response(bytes, R::KEY, preamble.api_version)?
         .decode(
             bytes,
             |bytes, version| ResponseHeader::decode(bytes, R::Response::header_version(version)),

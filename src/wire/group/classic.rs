@@ -27,7 +27,7 @@ const PROTOCOL_NAME_VERSION: i16 = 5;
 /// The first version of `LeaveGroup` with several members.
 const BATCHED_LEAVE_VERSION: i16 = 3;
 
-/// The client id and client host of a request. A group's description shows them for each member.
+/// The client id and client host of a request, which `DescribeGroups` reports for each member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "what a group shows of a client")]
 pub struct GroupClient<'a> {
@@ -106,8 +106,8 @@ fn no_protocol(version: i16) -> Option<StrBytes> {
 /// memory.
 ///
 /// # Errors
-/// [`ClassicGroupError::Protocols`] if the protocol type or name is null, from version 5 on. `call`
-/// is not called then.
+/// [`ClassicGroupError::Protocols`] if the protocol type or name is null, from version 5 on. In
+/// that case `call` is not called.
 pub fn with_sync_group<T>(
     request: &SyncGroupRequest,
     version: i16,
@@ -167,14 +167,14 @@ pub fn with_leave_group<T>(
     version: i16,
     call: impl FnOnce(&LeaveGroup<'_>) -> T,
 ) -> T {
-    let one = [LeavingMember { member_id: &request.member_id, instance_id: None }];
-    let many: Vec<_> = { request.members.iter() }
+    let single = [LeavingMember { member_id: &request.member_id, instance_id: None }];
+    let batch: Vec<_> = { request.members.iter() }
         .map(|it| LeavingMember {
             member_id: &it.member_id,
             instance_id: it.group_instance_id.as_deref(),
         })
         .collect();
-    let members = if version >= BATCHED_LEAVE_VERSION { many.as_slice() } else { &one };
+    let members = if version >= BATCHED_LEAVE_VERSION { batch.as_slice() } else { &single };
     call(&LeaveGroup { group_id: &request.group_id, members })
 }
 

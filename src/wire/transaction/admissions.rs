@@ -57,12 +57,12 @@ impl<W> Default for AdmissionBatch<W> {
 }
 
 impl<W> AdmissionBatch<W> {
-    /// Whether the batch has no admissions, and need not be sent.
+    /// Whether the batch is empty, and need not be sent.
     pub const fn is_empty(&self) -> bool {
         self.admissions.is_empty()
     }
 
-    /// Adds an admission. O(1).
+    /// Adds a partition to verify or to add to its transaction. O(1).
     pub fn push(&mut self, transactional_id: &str, admission: &Admission, waiter: W) {
         let pending =
             admission.with_request(transactional_id, |add, verify_only| PendingAdmission {
@@ -119,9 +119,9 @@ impl<W> AdmissionBatch<W> {
             }
             let key = (&*it.transactional_id, it.partition.topic.as_str(), it.partition.partition);
             let code = results.as_ref().map_or_else(Some, |all| all.get(&key))?;
-            let is_decided = (producer, verify_only) == (it.producer, it.verify_only)
+            let has_result = (producer, verify_only) == (it.producer, it.verify_only)
                 && *code != ErrorCode::OperationNotAttempted;
-            is_decided.then_some(*code)
+            has_result.then_some(*code)
         };
         let codes =
             self.admissions.iter().map(|(it, _)| code(it).unwrap_or(ErrorCode::NetworkException));

@@ -1,4 +1,5 @@
-//! A shard with a plugin, whose log, plugin calls and leadership advance one step at a time.
+//! A group shard with a topology description plugin. The test advances the log, the plugin calls
+//! and the leadership one step at a time.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use bytes::Bytes;
@@ -23,7 +24,9 @@ use crate::replica::{NOW, Replica};
 pub(super) const GROUP: &str = "words";
 /// The epoch of the group's topology.
 pub(super) const EPOCH: i32 = 3;
+/// The stored topology epoch if no description is stored.
 pub(super) const NONE: i32 = -1;
+/// The stored topology epoch while the plugin may or may not hold a description.
 pub(super) const UNCERTAIN: i32 = -2;
 
 pub(super) fn description() -> TopologyDescription {
@@ -41,7 +44,7 @@ pub(super) struct Host {
     applied: VecDeque<(PluginCall, Ending)>,
     /// Abandoned plugin calls: no shard waits for them, but they may still take effect.
     pub(super) zombies: Vec<PluginCall>,
-    /// Requests without a response.
+    /// The requests that have no response yet.
     pub(super) pending: BTreeSet<RequestId>,
     responses: BTreeMap<RequestId, GroupResponse>,
     next_request: u64,
@@ -90,7 +93,7 @@ impl Host {
         }
         while let Some(call) = self.shard.poll_plugin_call() {
             if !matches!(call, PluginCall::Get(_)) {
-                assert_eq!(self.stored()[0], Some(UNCERTAIN), "{call:?} without its barrier");
+                assert_eq!(self.stored_epochs()[0], Some(UNCERTAIN), "{call:?} without its barrier");
             }
             self.calls.push_back(call);
         }
@@ -99,7 +102,7 @@ impl Host {
 
     /// Returns each stored topology epoch that a new leader may load: the one in the committed log,
     /// and the one after each later batch. `None` if the log has no such streams group.
-    pub(super) fn stored(&self) -> Vec<Option<i32>> {
+    pub(super) fn stored_epochs(&self) -> Vec<Option<i32>> {
         let (mut stored, mut epochs) = (None, vec![None]);
         for batch in self.replica.disk.read() {
             for record in batch.records().unwrap().map(Result::unwrap) {
@@ -120,12 +123,12 @@ impl Host {
 
     /// Asserts that no description is lost or leaked, whichever log prefix survives a failover.
     pub(super) fn check(&self) {
-        let held = self.plugin.epoch(GROUP).map(TopologyEpoch::get);
-        for stored in self.stored() {
+        let plugin_epoch = self.plugin.epoch(GROUP).map(TopologyEpoch::get);
+        for stored in self.stored_epochs() {
             match stored {
                 Some(UNCERTAIN) => {}
-                None | Some(NONE) => assert_eq!(held, None, "a description is leaked"),
-                Some(_) => assert_eq!(held, stored, "a description is lost"),
+                None | Some(NONE) => assert_eq!(plugin_epoch, None, "a description is leaked"),
+                Some(_) => assert_eq!(plugin_epoch, stored, "a description is lost"),
             }
         }
     }
@@ -151,7 +154,7 @@ impl Host {
         if is_done { Ending::Done } else { Ending::Failed(None) }
     }
 
-    /// Lets the next call take effect, if there is one.
+    /// Executes the next plugin call, if there is one.
     pub(super) fn apply(&mut self) -> bool {
         let Some(call) = self.calls.pop_front() else { return false };
         let ending = self.execute(&call);
@@ -159,14 +162,14 @@ impl Host {
         true
     }
 
-    /// Reports the result of the next call that has taken effect, if there is one.
+    /// Reports the result of the next executed plugin call to the shard, if there is one.
     pub(super) fn report(&mut self) -> bool {
         let Some((call, ending)) = self.applied.pop_front() else { return false };
-        self.end(call, ending);
+        self.complete_call(call, ending);
         true
     }
 
-    /// Reports the next call as failed. It may take effect nevertheless.
+    /// Reports the next plugin call as failed. It may still take effect later.
     pub(super) fn fail(&mut self, ending: Ending) {
         if let Some(call) = self.calls.pop_front() {
             self.zombies.extend(match &call {
@@ -174,11 +177,11 @@ impl Host {
                 PluginCall::Delete(call) => Some(PluginCall::Delete(call.clone())),
                 PluginCall::Get(_) => None,
             });
-            self.end(call, ending);
+            self.complete_call(call, ending);
         }
     }
 
-    fn end(&mut self, call: PluginCall, ending: Ending) {
+    fn complete_call(&mut self, call: PluginCall, ending: Ending) {
         match call {
             PluginCall::Set(call, _) => self.with_shard(|it, env| it.set_ended(&call, ending, env)),
             PluginCall::Delete(call) => {
@@ -192,7 +195,7 @@ impl Host {
         }
     }
 
-    /// Lets the abandoned calls take effect.
+    /// Executes the zombie calls.
     pub(super) fn apply_zombies(&mut self) {
         for call in core::mem::take(&mut self.zombies) {
             self.execute(&call);
@@ -209,14 +212,14 @@ impl Host {
     }
 
     /// Advances the clock, and handles the timeouts that expire.
-    pub(super) fn wait(&mut self, ms: i64) {
+    pub(super) fn advance_clock(&mut self, ms: i64) {
         self.now = self.now.saturating_add(ms);
         while self.shard.next_deadline().is_some_and(|deadline| deadline <= self.now) {
             self.with_shard(Shard::handle_timeout);
         }
     }
 
-    /// Takes the leadership from the shard, which then responds to all pending requests.
+    /// Revokes the shard's leadership. The shard then responds to all pending requests.
     pub(super) fn resign(&mut self) {
         self.replica.log.set_leader_epoch(None);
         self.with_shard(|_, _| {});

@@ -1,4 +1,4 @@
-"""What was checked, and what the broker saw of each client."""
+"""The results of the checks, and the APIs and fetch sessions that each client used."""
 
 import json
 from collections import defaultdict
@@ -12,7 +12,7 @@ class ClientReport(Report):
         super().__init__()
         self._seen = {}
         self._scenario = "installation"
-        # By scenario and check: empty where the check held, else what was wrong.
+        # By scenario and check: the failure detail, or an empty string if the check passed.
         self._outcomes = defaultdict(dict)
 
     def begin(self, scenario):
@@ -21,23 +21,23 @@ class ClientReport(Report):
 
     def check(self, what, holds, detail=""):
         if holds:
-            self._note(what, "")
+            self._record(what, "")
         return super().check(what, holds, detail)
 
     def fail(self, what, detail):
-        self._note(what, str(detail) or "failed")
+        self._record(what, str(detail) or "failed")
         super().fail(what, detail)
 
-    def _note(self, what, outcome):
-        """The same check may come more than once in a scenario."""
+    def _record(self, what, outcome):
+        """Records an outcome. A check that repeats within a scenario gets a numbered name."""
         outcomes = self._outcomes[self._scenario]
         times = 1
         while (name := what if times == 1 else f"{what} ({times})") in outcomes:
             times += 1
         outcomes[name] = outcome
 
-    def saw(self, stats):
-        """Adds up what a broker saw of each client's software."""
+    def add_stats(self, stats):
+        """Adds a broker's counters to the totals of each client software."""
         for seen in stats["clients"]:
             if not seen["apis"]:
                 continue

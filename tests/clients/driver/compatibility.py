@@ -7,15 +7,15 @@ import stored
 from broker import Broker
 from client import Batch, Client, Failed, difference
 from kinds import KAFKAJS, KCAT, Kind
+from launcher import Launcher
 from report import Report
-from stage import Stage
 
 RECORDS = 1000
 TIMEOUT_SECONDS = 60
 
 
-def compatibility(report: Report, broker: Broker, stage: Stage, kind: Kind) -> None:
-    name, client = kind.name, stage(kind)
+def compatibility(report: Report, broker: Broker, launcher: Launcher, kind: Kind) -> None:
+    name, client = kind.name, launcher(kind)
     codecs = ["gzip"] if kind == KAFKAJS else ["gzip", "snappy", "lz4", "zstd"]
     written = [Batch(f"{codec}-{name}", 1, 0, RECORDS, codec) for codec in codecs]
     transactional = f"transactional-{name}"
@@ -68,11 +68,11 @@ def transactions(report: Report, broker: Broker, client: Client, topic: str) -> 
 
 
 def await_log(broker: Broker, topic: str, markers: int, is_open: bool) -> None:
-    """Waits until the log has so many markers, and records behind them or none."""
+    """Waits until the log has `markers` markers, and ends with records if `is_open`, or else with a marker."""
     deadline = time.monotonic() + TIMEOUT_SECONDS
     while time.monotonic() < deadline:
         log = [batch.is_marker for batch in stored.batches(broker.address, topic)]
         if log and sum(log) == markers and log[-1] != is_open:
             return
         time.sleep(0.05)
-    raise Failed(f"{topic} does not get {markers} markers{' and records behind them' * is_open}")
+    raise Failed(f"{topic} does not get {markers} markers{' and records after them' * is_open}")

@@ -11,7 +11,7 @@ from programs import run
 
 START_SECONDS = 60
 PLUGIN = "org.apache.kafka.server.streams.InMemoryTopologyDescriptionPlugin"
-# The switches of the example broker that Kafka has a property for. It has no counterpart of the others.
+# The flags of the example broker that have a Kafka property. Other flags, except --config, are ignored.
 PROPERTIES = {
     "--heartbeat": "group.consumer.heartbeat.interval.ms",
     "--rebalance-delay": "group.initial.rebalance.delay.ms",
@@ -21,16 +21,16 @@ PROPERTIES = {
 class KafkaNode:
     """Broker and controller in one process. Like an external broker it has no counters."""
 
-    def __init__(self, directory, log, *switches, options=SHORT_LIVED):
+    def __init__(self, directory, log, *flags, options=SHORT_LIVED):
         """Starts on an empty directory, with these options of the JVM."""
         shutil.rmtree(directory, ignore_errors=True)
         directory.mkdir(parents=True)
         port, controller = free_ports(2)
         self.address = f"127.0.0.1:{port}"
         properties = directory / "server.properties"
-        lines = (f"{name}={value}\n" for name, value in configs(self.address, controller, directory, switches).items())
+        lines = (f"{name}={value}\n" for name, value in configs(self.address, controller, directory, flags).items())
         properties.write_text("".join(lines))
-        # One replica has no others that are eligible to lead, and the example broker does without this feature.
+        # Eligible leader replicas are of no use with one replica, and the example broker lacks the feature.
         words = "--standalone", "--cluster-id=clients", "--feature=eligible.leader.replicas.version=0"
         run(*java("kafka.tools.StorageTool", "format", *words, f"--config={properties}"))
         self._command, self._log = java("kafka.Kafka", str(properties), options=options), log
@@ -62,7 +62,7 @@ class KafkaNode:
         self.process.signal(signal.SIGKILL)
 
 
-def configs(address, controller, directory, switches):
+def configs(address, controller, directory, flags):
     """One node that serves clients at once, with internal topics of one partition and the example broker's configs."""
     properties = {
         "process.roles": "broker,controller",
@@ -86,7 +86,7 @@ def configs(address, controller, directory, switches):
     for topic in ("offsets.topic", "transaction.state.log"):
         properties |= {f"{topic}.num.partitions": 1, f"{topic}.replication.factor": 1}
     properties["transaction.state.log.min.isr"] = 1
-    for name, _, value in (switch.partition("=") for switch in switches):
+    for name, _, value in (flag.partition("=") for flag in flags):
         if name in PROPERTIES:
             properties[PROPERTIES[name]] = value
         elif name == "--config":

@@ -1,4 +1,4 @@
-"""Joining: what the broker refuses, and that it then looks like any other broker."""
+"""Joining a cluster: when the example broker refuses to start, and that it otherwise looks like a Kafka broker."""
 
 import re
 import urllib.request
@@ -41,7 +41,7 @@ def refusals(report: Report, cluster: Cluster) -> None:
     registered = cluster.tool("cluster", "list-endpoints", "--include-fenced-brokers")
     report.check("none of these has registered", added.address.split(":")[1] not in registered.split(), registered)
 
-    # The other example brokers would leave too.
+    # Without --ignore-acls, the other example brokers would exit too.
     for broker in cluster.brokers[1:]:
         broker.stop()
         broker.options.append("--ignore-acls")
@@ -82,12 +82,12 @@ def metadata(report: Report, cluster: Cluster) -> None:
     cluster.tool("configs", "--alter", "--topic", "described", "--add-config", "max.message.bytes=70000", via=second)
     defaults = "--entity-type", "brokers", "--entity-default"
     cluster.tool("configs", "--alter", *defaults, "--add-config", "log.cleaner.min.cleanable.ratio=0.4", via=first)
-    cluster.site.network.administered = first.id
+    cluster.site.network.admin_target = first.id
     try:
         refusal = cluster.tool("configs", "--alter", *defaults, "--add-config", "log.retention.ms=soon", via=first)
     except Failed as error:
         refusal = str(error)
-    cluster.site.network.administered = None
+    cluster.site.network.admin_target = None
     report.check("an invalid broker config is not forwarded", "Invalid value soon" in refusal, refusal)
     wire.metadata(second.port, create="automatic")
     created = wait("a topic is created automatically", lambda: cluster.await_in_sync().of("automatic"))
@@ -95,9 +95,9 @@ def metadata(report: Report, cluster: Cluster) -> None:
     report.check("each broker has the same Metadata", len(cluster.await_in_sync().of("described")) == 5)
 
     def only_via(broker: Broker, tool: str, *arguments: object) -> str:
-        cluster.site.network.administered = broker.id
+        cluster.site.network.admin_target = broker.id
         output = cluster.tool(tool, *arguments, via=broker)
-        cluster.site.network.administered = None
+        cluster.site.network.admin_target = None
         return output
 
     def finalized(output: str) -> list[str]:

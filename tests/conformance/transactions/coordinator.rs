@@ -1,7 +1,8 @@
-//! Replays a scenario step by step on a router with its coordinators, their log and a clock.
+//! Replays a scenario step by step on `Coordinators`, which routes requests to the coordinator of
+//! each partition, with a log and a clock.
 
 use super::markers::{Leader, Sent, merge_markers};
-use super::repairs::{STALE_EPOCH, SUCCESSOR, UNWRITTEN_ID, is_unwritten};
+use super::deviations::{STALE_EPOCH, SUCCESSOR, UNWRITTEN_ID, is_unwritten};
 use super::requests::response_value;
 use crate::fields::{Fields, integer};
 use crate::pins;
@@ -21,8 +22,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The producer id that is available in steps that allocate none.
 const SPARE_PRODUCER_ID: i64 = 77_777;
 
-/// The origin of a write or a marker: the partition of the log, the coordinator epoch, and the
-/// state machine's id for it.
+/// The origin of a write or a marker: the `__transaction_state` partition, the coordinator epoch,
+/// and in `name` the id that the coordinator gave the write or marker.
 #[derive(Clone, Copy)]
 pub(super) struct Owner<T> {
     pub(super) partition: u32,
@@ -37,7 +38,8 @@ pub(super) struct Replay {
     pub(super) version: TransactionVersion,
     pub(super) now: i64,
     pub(super) leaders: BTreeMap<TopicPartition, Leader>,
-    /// Writes and `WriteTxnMarkers` requests get sequential ids within a scenario.
+    /// The number of writes so far. Writes and `WriteTxnMarkers` requests (`sent`) get sequential
+    /// ids within a scenario.
     pub(super) written: u64,
     pub(super) writes: BTreeMap<u64, Owner<WriteId>>,
     pub(super) sent: u64,
@@ -46,6 +48,7 @@ pub(super) struct Replay {
     pub(super) waiting: Vec<Sent>,
     /// Whether appends complete synchronously.
     pub(super) writes_at_once: bool,
+    /// The producer id, or the allocation error, that the coordinator can take in the current step.
     pub(super) slot: Option<Result<i64, ErrorCode>>,
     /// The outputs of the current step.
     pub(super) responses: Vec<Value>,
@@ -114,7 +117,7 @@ impl Replay {
         self.now = step.integer("now_ms")?;
         let given = step.find("producer_ids").and_then(Value::as_array);
         let given = given.and_then(|ids| ids.first());
-        let (repair, kept) = (self.repair(step)?, self.kept_producer_id(step)?);
+        let (deviation, kept) = (self.deviation_in(step)?, self.kept_producer_id(step)?);
         let spare = kept.unwrap_or(SPARE_PRODUCER_ID);
         self.slot = Some(match given {
             None => Ok(spare),
@@ -129,7 +132,7 @@ impl Replay {
         let unused = (!is_taken).then_some(spare);
         let left = self.slot.map(|id| id.unwrap_or(-1));
 
-        let writes = self.number_writes();
+        let writes = self.assign_write_ids();
         let responses = std::mem::take(&mut self.responses);
         for name in ["window", "upstream_throws", "writes_at_once", "only_better"] {
             step.find(name);
@@ -158,7 +161,7 @@ impl Replay {
             ("entries", expected_entries, entries),
         ];
         let [(_, expected, actual), others @ ..] = &outputs;
-        if repair == Some(UNWRITTEN_ID)
+        if deviation == Some(UNWRITTEN_ID)
             && expected != actual
             && others.iter().all(|(_, expected, actual)| expected == actual)
         {
@@ -167,12 +170,12 @@ impl Replay {
             pins::output("answers", actual);
             return Ok(());
         }
-        if let Some(repair) = repair
+        if let Some(deviation) = deviation
             && !pins::has_diverged()
             && (outputs.iter().any(|(_, expected, actual)| expected != actual)
-                || (repair == SUCCESSOR && step.find("writes").is_some()))
+                || (deviation == SUCCESSOR && step.find("writes").is_some()))
         {
-            pins::diverge(repair);
+            pins::diverge(deviation);
         }
         outputs.iter().try_for_each(|(what, expected, actual)| pins::same(what, expected, actual))
     }
@@ -195,7 +198,7 @@ impl Replay {
             "markers_answered" => self.on_markers_response(step),
             "markers_disconnected" => {
                 for sent in self.sends.remove(&step.integer("send")?).unwrap_or_default() {
-                    self.marked(&sent, |_| Ok(MarkOutcome::Lost))?;
+                    self.complete_marker(&sent, |_| Ok(MarkOutcome::Lost))?;
                 }
                 Ok(())
             }
@@ -301,7 +304,7 @@ impl Replay {
         }
     }
 
-    /// Returns the partition and coordinator epoch for a transactional id, or the router's error.
+    /// Returns the partition and coordinator epoch for a transactional id, or the routing error.
     pub(super) fn find(&mut self, id: &str) -> Result<(u32, i32), ErrorCode> {
         self.coordinators.find(id).map_err(|error| error.code())?;
         let partition = partition_of(id, self.partitions);
@@ -338,7 +341,7 @@ impl Replay {
         Ok(())
     }
 
-    fn number_writes(&mut self) -> Vec<Value> {
+    fn assign_write_ids(&mut self) -> Vec<Value> {
         let mut appended = std::mem::take(&mut self.appended);
         appended.sort_by_key(|(_, write)| write["records"][0][0].as_str().map(str::to_owned));
         let numbered = appended.into_iter().map(|(owner, mut write)| {
@@ -351,7 +354,7 @@ impl Replay {
         numbered.collect()
     }
 
-    /// Applies the step's patch. Returns Kafka's entries and the crate's.
+    /// Applies the step's patch. Returns Kafka's transaction metadata and the crate's.
     fn entries(&mut self, step: &Fields<'_>, differs: bool) -> (Value, Value) {
         if let Some(patch) = step.find("state").and_then(Value::as_object) {
             for (id, entry) in patch {

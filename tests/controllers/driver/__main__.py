@@ -23,7 +23,7 @@ from programs import Missing, build, limit
 from report import Report
 from upgraded import upgraded, upgraded_alone
 
-# The whole run, installation included, is over by then.
+# The timeout of the whole run, including installation.
 RUN_SECONDS = 900
 
 
@@ -61,37 +61,37 @@ def main():
     kind = alone = KafkaController
     if not options.kafka:
         kind = partial(ExampleController, options.program or build("controller"))
-        # Its snapshots are of records, not of what Kafka's controllers would make of them.
+        # The example's snapshots hold raw records, not a metadata image, so it takes none among Kafka's controllers.
         alone = partial(kind, snapshot_records=SNAPSHOT_RECORDS)
 
-    def take(steps, first, others, contact, *more):
-        """Takes the steps with nodes of the first kind, and more of other kinds."""
+    def run_scenario(steps, voter_kind, voter_count, contact, *more):
+        """Runs a scenario with `voter_count` initial voters of `voter_kind`, and one node for each kind in `more`."""
         name = steps.__name__
         if not name.startswith(options.only):
             return
         with scenario(name) as directory:
-            node_identities = identities(range(1, others + len(more) + 1))
+            node_identities = identities(range(1, voter_count + len(more) + 1))
             cluster = new_uuid()
-            known = contact(node_identities[:others] if contact is bootstrap else node_identities)
+            known = contact(node_identities[:voter_count] if contact is bootstrap else node_identities)
             nodes = [
                 kind(cluster, identity, directory / f"node-{identity.id}", known)
-                for kind, identity in zip([first] * others + list(more), node_identities, strict=True)
+                for kind, identity in zip([voter_kind] * voter_count + list(more), node_identities, strict=True)
             ]
-            steps(report, Cluster(directory, nodes[:others]), *nodes[others:])
+            steps(report, Cluster(directory, nodes[:voter_count]), *nodes[voter_count:])
 
-    take(membership, alone, 3, bootstrap, alone)
-    take(mixed, KafkaController, 3, bootstrap, kind)
-    take(leads, KafkaController, 2, bootstrap, kind, KafkaController)
-    take(upgraded, KafkaController, 2, static, kind)
-    take(upgraded_alone, alone, 3, static)
-    take(observer, KafkaController, 3, bootstrap)
+    run_scenario(membership, alone, 3, bootstrap, alone)
+    run_scenario(mixed, KafkaController, 3, bootstrap, kind)
+    run_scenario(leads, KafkaController, 2, bootstrap, kind, KafkaController)
+    run_scenario(upgraded, KafkaController, 2, static, kind)
+    run_scenario(upgraded_alone, alone, 3, static)
+    run_scenario(observer, KafkaController, 3, bootstrap)
     report.close()
     return 1 if report.failed else 0
 
 
 def arguments():
     parser = argparse.ArgumentParser(prog="tests/controllers/run", description=__doc__)
-    parser.add_argument("--only", default="", metavar="SCENARIO", help="scenarios whose names start so (all)")
+    parser.add_argument("--only", default="", metavar="SCENARIO", help="scenarios with this name prefix (all)")
     parser.add_argument("--program", type=Path, metavar="PATH", help="an example controller that is built already")
     parser.add_argument("--kafka", action="store_true", help="Kafka's own controllers instead of the example's")
     return parser.parse_args()

@@ -1,4 +1,4 @@
-"""Kafka's tool that prints log files: what it makes of the control records and of every batch."""
+"""Runs kafka-dump-log, and parses what it reports about the batches and the control records."""
 
 import json
 import re
@@ -13,11 +13,11 @@ TOOL = "org.apache.kafka.tools.DumpLogSegments"
 class Dump:
     batches: int
     invalid: int
-    # In their order: the elected leaders, and the ids of each set of voters.
+    # In log order: the elected leaders, and the ids of each voter set.
     leaders: list
     voter_sets: list
-    # Whether there is a snapshot, as a whole.
-    ends: bool
+    # Whether the output has a snapshot header and a snapshot footer.
+    has_header_and_footer: bool
 
 
 def dump(*files):
@@ -28,5 +28,5 @@ def dump(*files):
         sorted(voter["voterId"] for voter in json.loads(record)["voters"])
         for record in re.findall(r"KRaftVoters:? (\{.*\})", printed)
     ]
-    ends = "SnapshotHeader" in printed and "SnapshotFooter" in printed
-    return Dump(len(valid), valid.count("false"), leaders, voter_sets, ends)
+    has_header_and_footer = "SnapshotHeader" in printed and "SnapshotFooter" in printed
+    return Dump(len(valid), valid.count("false"), leaders, voter_sets, has_header_and_footer)

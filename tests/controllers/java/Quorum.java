@@ -96,8 +96,8 @@ public final class Quorum {
             out.write(Utils.toArray(request));
             out.flush();
             DataInputStream in = new DataInputStream(socket.getInputStream());
-            ByteBuffer answer = ByteBuffer.wrap(in.readNBytes(in.readInt()));
-            AbstractResponse.parseResponse(answer, header).errorCounts().keySet().forEach(Errors::maybeThrow);
+            ByteBuffer response = ByteBuffer.wrap(in.readNBytes(in.readInt()));
+            AbstractResponse.parseResponse(response, header).errorCounts().keySet().forEach(Errors::maybeThrow);
         }
     }
 
@@ -108,7 +108,7 @@ public final class Quorum {
         }
     }
 
-    /** What an endpoint of a voter is, or none if that is -. */
+    /** Parses a voter's endpoint. `-` means no endpoint. */
     private static Set<RaftVoterEndpoint> endpoints(String word) {
         if (word.equals("-")) {
             return Set.of();

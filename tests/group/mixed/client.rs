@@ -46,7 +46,7 @@ pub(crate) const SUBSCRIPTIONS: [(&[&str], &str); 6] = [
 ];
 
 /// The existing topics that a regex matches.
-pub(crate) fn matching(regex: &str, image: &ClusterImage) -> Vec<String> {
+pub(crate) fn matching_topics(regex: &str, image: &ClusterImage) -> Vec<String> {
     let start = regex.trim_end_matches(".*");
     let names = image.topics().map(|topic| topic.name().to_owned());
     names.filter(|name| !regex.is_empty() && name.starts_with(start)).collect()
@@ -62,41 +62,42 @@ pub(crate) struct Client {
     /// The member's current and previous epoch on the coordinator. The client may resume from
     /// either.
     pub(crate) group_epoch: i32,
-    pub(crate) former_epoch: i32,
+    pub(crate) previous_epoch: i32,
     pub(crate) subscription: usize,
     pub(crate) consumed: Partitions,
     /// The received assignment, until the client starts to consume it.
     pub(crate) pending_assignment: Option<Partitions>,
-    /// What the other members of its consumer group owned when it sent its last `SyncGroup`.
-    pub(crate) others_own: Partitions,
+    /// The partitions that the other members of the consumer group owned when the client sent its
+    /// last `SyncGroup`.
+    pub(crate) owned_by_others: Partitions,
     /// Whether the next heartbeat sets all fields.
     pub(crate) sends_full_heartbeat: bool,
     pub(crate) waits_for: Option<u64>,
     pub(crate) phase: Phase,
     /// For the leader: the metadata image offset at which the group's assignment was computed.
     pub(crate) leader_image_offset: Option<i64>,
-    /// The image offset of the assignment in the last `SyncGroup`, if it withholds no partition. It
-    /// takes effect when the response arrives.
+    /// The image offset of the assignment in the last `SyncGroup`, if that assignment withholds no
+    /// partition. The offset takes effect when the response arrives.
     pub(crate) sync_image_offset: Option<i64>,
     /// The protocol of its last `JoinGroup` response, which its `SyncGroup` repeats.
     pub(crate) protocol: Option<String>,
     /// The client has left permanently.
     pub(crate) is_retired: bool,
     /// The subscribed topics in the last `JoinGroup` request.
-    pub(crate) sent: Vec<String>,
-    /// The group has removed the client or rebalanced without it, which it may not know yet.
+    pub(crate) joined_topics: Vec<String>,
+    /// The group has removed the client or rebalanced without it. The client may not know that yet.
     pub(crate) is_zombie: bool,
 }
 
 impl Client {
-    /// The partitions that it consumes, or may start to consume at any moment.
-    pub(crate) fn holds(&self) -> impl Iterator<Item = &TopicIdPartition> {
+    /// Returns the partitions that the client consumes, or may start to consume at any moment.
+    pub(crate) fn held_partitions(&self) -> impl Iterator<Item = &TopicIdPartition> {
         self.consumed.iter().chain(self.pending_assignment.iter().flatten())
     }
 
     pub(crate) fn topics(&self, image: &ClusterImage) -> Vec<String> {
         let (names, regex) = SUBSCRIPTIONS[self.subscription];
-        let mut topics = matching(regex, image);
+        let mut topics = matching_topics(regex, image);
         topics.extend(names.iter().map(|&name| name.to_owned()));
         topics
     }
@@ -114,7 +115,7 @@ impl Client {
         (self.is_running, self.waits_for) = (false, None);
     }
 
-    /// Starts to consume its pending assignment.
+    /// Starts to consume the pending assignment. Returns whether the consumed partitions changed.
     pub(crate) fn adopt_assignment(&mut self) -> bool {
         let Some(pending_assignment) = self.pending_assignment.take() else { return false };
         let is_new = pending_assignment != self.consumed;
@@ -145,8 +146,8 @@ impl Client {
         }
     }
 
-    /// `assigned_at` is the image offset of the group's last assignment; `None` if a partition was
-    /// withheld.
+    /// Handles a `JoinGroup` response. `assigned_at` is the image offset of the group's last
+    /// assignment; `None` if a partition was withheld.
     pub(crate) fn on_join_response(
         &mut self,
         response: JoinAnswer,
@@ -159,8 +160,8 @@ impl Client {
                 self.epoch = response.generation;
                 self.member_id = response.member_id.as_deref().unwrap_or_default().to_owned();
                 let is_leader = response.leader == response.member_id;
-                // Unlike the Java client, this one notices metadata changes from while it was down.
-                // The docs of `group` describe that limitation.
+                // Unlike the Java client, this client notices metadata changes that happened while
+                // it was down. The docs of `group` describe that limitation.
                 let now = image.offset();
                 let assigned =
                     if response.skip_assignment { assigned_at.unwrap_or(-1) } else { now };
@@ -173,11 +174,11 @@ impl Client {
             Err(ClassicGroupError::MemberIdRequired) => {
                 self.member_id = response.member_id.as_deref().unwrap_or_default().to_owned();
             }
-            Err(error) => self.classic_error(error),
+            Err(error) => self.on_classic_error(error),
         }
     }
 
-    pub(crate) fn classic_error(&mut self, error: ClassicGroupError) {
+    pub(crate) fn on_classic_error(&mut self, error: ClassicGroupError) {
         match error {
             ClassicGroupError::Rebalancing => self.phase = Phase::NeedsJoin,
             ClassicGroupError::Generation { .. } => self.reset_membership(),
@@ -198,18 +199,18 @@ impl Client {
             topic.is_some_and(|topic| topics.iter().any(|name| name == topic.name()))
         };
         if !received.iter().all(is_subscribed) {
-            // Its subscription has changed meanwhile. It ignores the assignment and rejoins.
+            // The subscription has changed since the join: ignore the assignment and rejoin.
             self.phase = Phase::NeedsJoin;
             return;
         }
         let revokes = !self.consumed.is_subset(&received);
         self.pending_assignment = Some(received);
         self.adopt_assignment();
-        // The partitions that it has revoked can go to another member now.
+        // After a revocation the client rejoins, so that the partitions can be reassigned.
         self.phase = if revokes { Phase::NeedsJoin } else { Phase::Synced };
     }
 
-    /// The protocol metadata of its `JoinGroup`.
+    /// Encodes the protocol metadata of the client's `JoinGroup` request.
     pub(crate) fn classic_subscription(&self, image: &ClusterImage) -> Bytes {
         let topics = self.topics(image);
         let topics: Vec<Text<'_>> = topics.iter().map(|topic| topic.as_str().into()).collect();
@@ -283,23 +284,23 @@ pub(crate) fn assign_as_leader(
         }
     }
     let mut by_member = vec![Partitions::new(); members.len()];
-    let mut free = Vec::new();
+    let mut unassigned = Vec::new();
     let mut is_complete = true;
     for topic in image.topics() {
-        for number in 0..topic.partition_count() {
-            let partition = TopicIdPartition::new(topic.id(), number);
+        for partition_index in 0..topic.partition_count() {
+            let partition = TopicIdPartition::new(topic.id(), partition_index);
             match owners.get(&partition) {
                 Some(&(_, owner)) if topics[owner].contains(topic.name()) => {
                     by_member[owner].insert(partition);
                 }
                 Some(_) => is_complete = false,
-                None => free.push((topic.name(), partition)),
+                None => unassigned.push((topic.name(), partition)),
             }
         }
     }
-    for (topic, partition) in free {
-        let readers = (0..members.len()).filter(|&member| topics[member].contains(topic));
-        if let Some(member) = readers.min_by_key(|&member| by_member[member].len()) {
+    for (topic, partition) in unassigned {
+        let subscribers = (0..members.len()).filter(|&member| topics[member].contains(topic));
+        if let Some(member) = subscribers.min_by_key(|&member| by_member[member].len()) {
             by_member[member].insert(partition);
         }
     }
@@ -308,10 +309,10 @@ pub(crate) fn assign_as_leader(
         let moves = by_member[most].iter().copied().filter(|it| owners.contains_key(it)).find(
             |partition| {
                 let name = image.topic_by_id(partition.topic_id).map(|topic| topic.name());
-                let may_have =
+                let is_subscriber =
                     |member: &usize| name.is_some_and(|name| topics[*member].contains(name));
                 (0..members.len())
-                    .filter(may_have)
+                    .filter(is_subscriber)
                     .any(|member| by_member[member].len() + 1 < by_member[most].len())
             },
         );

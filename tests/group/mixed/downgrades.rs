@@ -8,7 +8,7 @@ use kafka_coordination::group::MigrationPolicy;
 const STATIC: usize = 5;
 const OTHER: usize = 6;
 
-/// A stable group of clients with these protocols.
+/// Creates a stable group of a static and a dynamic client with these protocols.
 fn group(of_static: RebalanceProtocol, of_other: RebalanceProtocol) -> World {
     let mut world = World::new(Fault::None, MigrationPolicy::Bidirectional, &GROUPS[1..], 1);
     world.change(STATIC, of_static);
@@ -18,7 +18,7 @@ fn group(of_static: RebalanceProtocol, of_other: RebalanceProtocol) -> World {
 }
 
 #[test]
-fn a_static_member_that_downgrades_the_group_monitors_the_topics() {
+fn a_topic_change_is_noticed_after_a_static_member_downgrades_the_group() {
     let mut world = group(RebalanceProtocol::Consumer, RebalanceProtocol::Cooperative);
     world.change(STATIC, RebalanceProtocol::Cooperative);
     world.stabilize(10);
@@ -27,7 +27,7 @@ fn a_static_member_that_downgrades_the_group_monitors_the_topics() {
 }
 
 #[test]
-fn members_that_wait_for_partitions_receive_them() {
+fn members_that_wait_for_partitions_receive_them_after_a_downgrade() {
     let mut world = World::new(Fault::None, MigrationPolicy::Bidirectional, &GROUPS[1..], 1);
     world.change(STATIC, RebalanceProtocol::Consumer);
     world.change(OTHER, RebalanceProtocol::Cooperative);
@@ -57,7 +57,8 @@ fn a_join_committed_during_a_failed_removal_keeps_the_member() {
     let mut world = group(RebalanceProtocol::Consumer, RebalanceProtocol::Cooperative);
     world.apply_op(Op::Subscribe(STATIC as u8, 1));
     world.step_client(STATIC);
-    // Its heartbeat starts the join timer of 9 seconds, which fires while its join is written.
+    // The classic member's heartbeat starts its join timer of 9 seconds, which fires while the
+    // write for its join is pending.
     world.step_client(OTHER);
     world.apply_op(Op::Pass(8_500));
     world.step_client(STATIC);

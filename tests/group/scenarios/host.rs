@@ -1,4 +1,5 @@
-//! A coordinator with a log that rejects oversized batches, as Kafka's does.
+//! A test host, which plays the broker: it runs a coordinator, and has a log that rejects oversized
+//! batches, as Kafka's does.
 
 use bytes::Bytes;
 use kafka_coordination::group::offsets::{
@@ -108,15 +109,15 @@ impl Host {
 
     /// Advances the clock, and fires each timer at its deadline.
     pub(super) fn advance(&mut self, ms: i32) {
-        let goal = self.now + i64::from(ms);
-        while let Some(due) = self.groups.next_deadline().filter(|due| due.as_millis() <= goal) {
+        let end_ms = self.now + i64::from(ms);
+        while let Some(due) = self.groups.next_deadline().filter(|due| due.as_millis() <= end_ms) {
             self.now = self.now.max(due.as_millis());
             self.call(GroupCoordinator::handle_timeout);
         }
-        self.now = goal;
+        self.now = end_ms;
     }
 
-    /// The topic "a" gets a third partition.
+    /// Adds a third partition to the topic "a".
     pub(super) fn add_partition(&mut self) {
         let mut delta = ImageDelta::new(2);
         delta.add_partition(TopicId::from_u128(1), 2, &[1]);
@@ -147,7 +148,7 @@ impl Host {
         self.call(|it, env| it.image_changed(&changes, env));
     }
 
-    /// A new coordinator replays the log, but the load is not finished.
+    /// Replays the log into a new coordinator, without finishing the load.
     pub(super) fn replay(&mut self, config: GroupConfig) {
         self.groups = GroupCoordinator::new(config);
         for (key, value) in &self.log {
@@ -159,9 +160,9 @@ impl Host {
     pub(super) fn reload(&mut self) -> usize {
         self.groups = GroupCoordinator::new(self.config.clone());
         let results = self.log.iter().map(|(key, value)| self.groups.replay(key, value.as_deref()));
-        let refused = results.filter(Result::is_err).count();
+        let rejected = results.filter(Result::is_err).count();
         self.call(GroupCoordinator::loaded);
-        refused
+        rejected
     }
 
     pub(super) fn listed(&self) -> usize {
@@ -229,7 +230,7 @@ impl Host {
         self.call(|it, env| it.join(REQUEST, &join, env));
     }
 
-    /// A static member syncs. If it leads, it assigns these partitions to itself.
+    /// Sends a static member's `SyncGroup`. As the leader, it assigns these partitions to itself.
     pub(super) fn sync(&mut self, instance_id: &str, partitions: Partitions<'_>) {
         let (member_id, generation) = self.classic_member(instance_id).unwrap();
         let member_id = &*member_id;

@@ -1,4 +1,4 @@
-//! Each member gets its full timeouts and no more, even if writes fail or are delayed.
+//! A member's timeouts fire neither early nor late, even if writes fail or are delayed.
 
 use super::classic_client::call_without_appending;
 use super::host::{GROUP, Host, REQUEST, SESSION_MS, commit, joining};
@@ -105,7 +105,7 @@ fn a_member_that_does_not_sync_is_removed_although_the_first_write_fails_late() 
     host.call(|it, env| {
         env.now = env.now.saturating_add(1_000);
         it.handle_timeout(env);
-        let Some(GroupEffect::Append(removal)) = it.poll_effect() else { panic!("it stays") };
+        let Some(GroupEffect::Append(removal)) = it.poll_effect() else { panic!("the member is not removed") };
         env.now = env.now.saturating_add(5_000);
         it.handle_timeout(env);
         it.appended(removal.id(), Err(ErrorCode::NotEnoughReplicas), env);
@@ -145,7 +145,7 @@ fn a_classic_member_need_not_rejoin_after_a_timeout_and_a_rollback() {
 }
 
 #[test]
-fn a_sync_completed_during_a_rolled_back_downgrade_counts() {
+fn a_sync_completed_during_a_rolled_back_downgrade_cancels_the_sync_timeout() {
     let mut host = mixed_group(20_000);
     let (id, generation) = classic_member(&mut host);
     let sync = SyncGroup {
@@ -171,17 +171,17 @@ fn a_sync_completed_during_a_rolled_back_downgrade_counts() {
     assert_classic_member_stays(&mut host);
 }
 
-/// Kafka stores the timeout as the client sends it.
+/// Kafka stores the rebalance timeout as the client sends it, even if it is 0.
 #[test]
 fn a_loaded_classic_member_without_a_rebalance_timeout_has_time_to_join() {
-    const MARK: i32 = 0x1234_5678;
+    const PLACEHOLDER_TIMEOUT_MS: i32 = 0x1234_5678;
     let other_joins = joining("n", &["a"]);
     let downgrading_leave = ConsumerHeartbeat { member_epoch: -1, ..joining("m", &["a"]) };
     for (request, members) in [(other_joins, 3), (downgrading_leave, 1)] {
-        let mut host = mixed_group(MARK);
+        let mut host = mixed_group(PLACEHOLDER_TIMEOUT_MS);
         host.sync("i", &[]);
         for value in host.log.iter_mut().filter_map(|(_, value)| value.as_mut()) {
-            if let Some(at) = value.windows(4).position(|it| it == MARK.to_be_bytes()) {
+            if let Some(at) = value.windows(4).position(|it| it == PLACEHOLDER_TIMEOUT_MS.to_be_bytes()) {
                 value[at..at + 4].fill(0);
             }
         }
@@ -215,7 +215,7 @@ fn a_classic_member_whose_join_timed_out_expires_with_its_session() {
     host.consumer_heartbeat(&joining("m", &["a"]));
     host.replicates = false;
     host.join("i", &["a"], &[]);
-    // The join times out, and is committed after all.
+    // The `JoinGroup` request times out, but its write is committed later.
     host.advance(5_000);
     host.replicates = true;
     let end = host.log.len() as i64;

@@ -33,10 +33,10 @@ fn read(bytes: &[u8]) -> Result<ProducerBatch, Error> {
     result.unwrap()
 }
 
-/// Returns the batch with `other` written at position `at`, and a corrected checksum.
-fn altered(hex: &str, at: usize, other: &[u8]) -> Vec<u8> {
+/// Returns the batch with `replacement` written at position `at`, and a corrected checksum.
+fn altered(hex: &str, at: usize, replacement: &[u8]) -> Vec<u8> {
     let mut bytes = bytes(hex);
-    bytes[at..at + other.len()].copy_from_slice(other);
+    bytes[at..at + replacement.len()].copy_from_slice(replacement);
     fix_length_and_checksum(bytes)
 }
 

@@ -1,7 +1,7 @@
-//! The log of a shard, and the groups in it.
+//! The log of a coordinator shard, and the latest and the committed state of its groups.
 
 use super::group::{Both, Group, Shard};
-use super::{Deferred, RequestNumber, Written};
+use super::{Deferred, RequestNumber, WrittenEpochs};
 use kafka_coordination::{ErrorCode, Monotonic};
 use std::collections::{BTreeMap, VecDeque};
 
@@ -59,8 +59,8 @@ impl Log {
         self.errors.pop_front().unwrap_or(ErrorCode::None)
     }
 
-    /// The records of streams groups in a batch.
-    pub(crate) fn records(&self, changes: &Changes) -> BTreeMap<String, Written> {
+    /// Returns the streams group records that a batch with these changes contains.
+    pub(crate) fn records(&self, changes: &Changes) -> BTreeMap<String, WrittenEpochs> {
         let records = changes.iter().filter_map(|(group_id, group)| {
             let was_streams = self.latest.streams(group_id).is_some();
             match group {
@@ -97,7 +97,8 @@ impl Log {
         }
     }
 
-    /// Defers an event until all appended batches are committed. Returns it if they already are.
+    /// Defers an event until all appended batches are committed. Returns the event if they already
+    /// are.
     pub(crate) fn await_commit(&mut self, deferred: Deferred, now: Monotonic) -> Option<Deferred> {
         if self.pending.is_empty() {
             return Some(deferred);
@@ -130,7 +131,7 @@ impl Log {
     }
 
     /// Takes the deferred events that have timed out.
-    pub(crate) fn overdue(&mut self, now: Monotonic) -> Vec<Deferred> {
+    pub(crate) fn take_timed_out(&mut self, now: Monotonic) -> Vec<Deferred> {
         let is_overdue = |it: &mut Waiting| now.millis_since(it.since) > TIMEOUT_MS;
         self.waiting.extract_if(.., is_overdue).map(|it| it.deferred).collect()
     }
@@ -146,7 +147,7 @@ impl Log {
         self.latest = self.committed.clone();
     }
 
-    /// Commits the whole log, as it is by the time a shard has loaded it.
+    /// Commits the whole log, because a shard finishes loading only after its log is committed.
     pub(crate) fn reload(&mut self) {
         while !self.pending.is_empty() {
             self.commit_one();

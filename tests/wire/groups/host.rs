@@ -59,7 +59,7 @@ fn billing() -> GroupRecord<'static> {
     GroupRecord::GroupMetadata { group_id: "billing".into(), value: Some(value) }
 }
 
-/// An offset of orders-0.
+/// The record of a committed offset for `orders-0`.
 fn offset(group_id: &'static str) -> GroupRecord<'static> {
     GroupRecord::OffsetCommit {
         key: OffsetCommitKey { group_id: group_id.into(), topic: "orders".into(), partition: 0 },
@@ -262,12 +262,12 @@ impl Host {
                     Err(response) => response.into(),
                 }
             }
-            request => self.look_up(request, version),
+            request => self.serve_read_only(request, version),
         }
     }
 
     /// Handles a read-only request.
-    fn look_up(&self, request: RequestKind, version: i16) -> ResponseKind {
+    fn serve_read_only(&self, request: RequestKind, version: i16) -> ResponseKind {
         match request {
             RequestKind::DescribeGroups(request) => {
                 let groups = named_groups(&request.groups).into_iter();

@@ -59,8 +59,9 @@ pub(in crate::api) fn legacy(
     AlterConfigsResponse::default().with_responses(responses)
 }
 
-/// The response to a request that sets a broker config to an invalid value. A broker in a cluster
-/// rejects the whole request, since the controller would store the value.
+/// Returns an error response if the request sets a broker config to an invalid value. A broker in a
+/// cluster rejects the whole request instead of forwarding it, since the controller would store the
+/// value.
 pub(in crate::api) fn reject_invalid(request: RequestKind) -> Option<ResponseKind> {
     let check = |kind: i8, name: &str, value: Option<&str>| {
         let value = value.filter(|_| kind == BROKER)?;
@@ -75,7 +76,7 @@ pub(in crate::api) fn reject_invalid(request: RequestKind) -> Option<ResponseKin
                 let mut set = resource.configs.iter().filter(|it| it.config_operation == SET);
                 set.find_map(|it| check(resource.resource_type, &it.name, it.value.as_deref()))
             })?;
-            let refused = request.resources.into_iter().map(|resource| {
+            let responses = request.resources.into_iter().map(|resource| {
                 incremental_alter_configs_response::AlterConfigsResourceResponse::default()
                     .with_resource_type(resource.resource_type)
                     .with_resource_name(resource.resource_name)
@@ -83,7 +84,7 @@ pub(in crate::api) fn reject_invalid(request: RequestKind) -> Option<ResponseKin
                     .with_error_message(Some(reason.clone()))
             });
             Some(
-                IncrementalAlterConfigsResponse::default().with_responses(refused.collect()).into(),
+                IncrementalAlterConfigsResponse::default().with_responses(responses.collect()).into(),
             )
         }
         RequestKind::AlterConfigs(request) => {
@@ -91,14 +92,14 @@ pub(in crate::api) fn reject_invalid(request: RequestKind) -> Option<ResponseKin
                 let mut set = resource.configs.iter();
                 set.find_map(|it| check(resource.resource_type, &it.name, it.value.as_deref()))
             })?;
-            let refused = request.resources.into_iter().map(|resource| {
+            let responses = request.resources.into_iter().map(|resource| {
                 alter_configs_response::AlterConfigsResourceResponse::default()
                     .with_resource_type(resource.resource_type)
                     .with_resource_name(resource.resource_name)
                     .with_error_code(code)
                     .with_error_message(Some(reason.clone()))
             });
-            Some(AlterConfigsResponse::default().with_responses(refused.collect()).into())
+            Some(AlterConfigsResponse::default().with_responses(responses.collect()).into())
         }
         _ => None,
     }

@@ -1,4 +1,4 @@
-//! Filters each batch. Kafka: `Cleaner`.
+//! Removes the obsolete records from each batch. Kafka: `Cleaner`.
 
 use super::offset_map::OffsetMap;
 use super::rewrite::{delete_horizon, emptied, with_records};
@@ -13,7 +13,7 @@ use std::io;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LastRecord {
     /// The offset of the producer's last data record, if it has written any.
-    pub(super) data: Option<i64>,
+    pub(super) data_offset: Option<i64>,
     pub(super) epoch: i16,
 }
 
@@ -22,7 +22,7 @@ pub(super) struct LastRecord {
 pub(super) struct Cleaner {
     pub(super) offset_map: OffsetMap,
     pub(super) transactions: Transactions,
-    pub(super) last: HashMap<i64, LastRecord>,
+    pub(super) last_records: HashMap<i64, LastRecord>,
     /// How long tombstones and the markers of empty transactions are retained. `None` if this pass
     /// removes them.
     pub(super) delete_retention_ms: Option<i64>,
@@ -42,7 +42,7 @@ impl Cleaner {
         match self.filter(batch, may_discard) {
             Ok(Some(retained)) => Some(retained),
             Ok(None) if !is_last && !self.is_last_of_producer(batch) => None,
-            Ok(None) if batch.header().count > 0 => Some(Cow::Owned(emptied(batch.bytes()))),
+            Ok(None) if batch.header().count > 0 => Some(Cow::Owned(without_records(batch.bytes()))),
             Ok(None) | Err(_) => Some(Cow::Borrowed(batch.bytes())),
         }
     }
@@ -54,8 +54,8 @@ impl Cleaner {
         may_discard: bool,
     ) -> io::Result<Option<Cow<'b, [u8]>>> {
         let header = batch.header();
-        // Set when the batch was first seen with a tombstone, or with the marker of an empty
-        // transaction.
+        // The delete horizon is set by the first pass that finds a tombstone, or the marker of an
+        // empty transaction, in the batch.
         let horizon = delete_horizon(batch.bytes());
         let is_expired =
             self.delete_retention_ms.is_none() || horizon.is_some_and(|it| it <= self.now);
@@ -98,7 +98,7 @@ impl Cleaner {
     /// Whether this is the producer's last batch, which preserves its sequence number and epoch.
     fn is_last_of_producer(&self, batch: &RecordBatch<'_>) -> bool {
         let header = batch.header();
-        self.last.get(&header.producer_id).is_some_and(|last| match last.data {
+        self.last_records.get(&header.producer_id).is_some_and(|last| match last.data_offset {
             Some(offset) => header.last_offset() == offset,
             None => header.is_control && header.producer_epoch == last.epoch,
         })

@@ -1,4 +1,4 @@
-//! Each API in each version, with unknown member ids.
+//! `FindCoordinator` and the classic group APIs in each version, with unknown member ids.
 
 use super::samples;
 use crate::self_test::client::{Client, Failure};
@@ -24,11 +24,11 @@ pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
                 ),
             );
         }
-        let nameless = samples::join(version)
+        let without_group_id = samples::join(version)
             .with_session_timeout_ms(10_000)
             .with_group_id(kafka_protocol::messages::GroupId::default());
-        let code = client.call(version, &nameless).await?.error_code;
-        checks.equal(code, 24, format_args!("JoinGroup {version} of a group without a name"));
+        let code = client.call(version, &without_group_id).await?.error_code;
+        checks.equal(code, 24, format_args!("JoinGroup {version} with an empty group id"));
     }
     for version in 0..=5 {
         let protocol = (version >= 5).then(name);

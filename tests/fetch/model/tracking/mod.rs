@@ -1,5 +1,5 @@
-//! Invariant 25: a cache with change tracking gives the same responses as one that visits all
-//! partitions.
+//! Invariant FS-25: a cache with change tracking gives the same responses as one that visits
+//! (reads) all partitions in each fetch.
 
 mod cache_pair;
 #[cfg(test)]
@@ -13,9 +13,9 @@ mod progress;
 mod quiet;
 mod read;
 mod rule;
-mod world;
+mod broker_state;
 
 pub(crate) use cache_pair::CachePair;
 #[cfg(test)]
 pub(crate) use fetcher::operations;
-pub(crate) use world::{FEW, TOPICS};
+pub(crate) use broker_state::{FEW_TOPICS, TOPICS};

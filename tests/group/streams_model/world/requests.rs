@@ -31,11 +31,12 @@ impl World {
 
     /// Returns the groups, whether a write is in flight, and the number of buffered records.
     fn observable_state(&mut self) -> (Groups, bool, usize) {
-        let gathered = self.coordinator.inspect().gathered_records().len();
-        (self.live.clone(), self.in_flight.is_some(), gathered)
+        let buffered = self.coordinator.inspect().gathered_records().len();
+        (self.live.clone(), self.in_flight.is_some(), buffered)
     }
 
-    /// GS-6. Returns the error if the request is rejected immediately.
+    /// Sends a heartbeat, and checks GS-6. Returns the error if the request is rejected
+    /// immediately.
     fn send(
         &mut self,
         request: RequestId,
@@ -80,7 +81,7 @@ impl World {
         if loses_response {
             self.clients[index].on_failure();
         }
-        self.catch_up();
+        self.commit_all_writes();
     }
 
     pub(super) fn round(&mut self, ms: i64, losses: u8) {
@@ -89,7 +90,7 @@ impl World {
         (0..CLIENTS.len()).for_each(|client| self.step_client(client, losses >> client & 1 == 1));
     }
 
-    /// The client stops its tasks first, and does not wait for the response.
+    /// Leaves the group. The client stops its tasks first, and does not wait for the response.
     pub(super) fn leave(&mut self, index: usize, is_temporary: bool) {
         let client = &mut self.clients[index];
         client.rejoin();
@@ -217,7 +218,7 @@ impl World {
 
     /// GS-4, GS-12, GS-13.
     pub(in crate::streams_model) fn converge(&mut self) {
-        self.catch_up();
+        self.commit_all_writes();
         self.repair_topics();
         // A crashed thread may be replaced only when its session has timed out, and its successor
         // may crash once more.
@@ -232,7 +233,7 @@ impl World {
         self.check_member_records();
 
         self.advance(1);
-        self.catch_up();
+        self.commit_all_writes();
         let mut expected = self.observable_state();
         let session = Some(Monotonic::from_millis(self.now + i64::from(SESSION_MS)));
         for member in expected.0.values_mut().flat_map(|group| &mut group.members) {

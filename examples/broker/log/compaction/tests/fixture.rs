@@ -1,0 +1,426 @@
+//! A log under test, the operations on it, and a model of its acknowledged records.
+
+use crate::args::Args;
+use crate::config::{ConfigOverrides, Defaults, TopicConfig};
+use crate::log::compaction::{Cause, Pass, compact, plan, reclaim};
+use crate::log::tests::leader::marker;
+use crate::log::{Compaction, Log, LogConfig, LogContext};
+use crate::records::Records;
+use crate::storage::disk::injection;
+use crate::sync::lock;
+use crate::tests::crash::Directory;
+use kafka_coordination::broker::{Appended, IsolationLevel};
+use kafka_coordination::producer::{BatchHeader, Content, MarkerKind, encode_records};
+use kafka_coordination::transaction::ProducerKey;
+use kafka_coordination::{ErrorCode, Timestamp, TransactionVersion};
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+/// Producer ids below this are transactional.
+pub(super) const TRANSACTIONAL: i64 = 2;
+pub(super) const PRODUCERS: i64 = 4;
+/// The producer whose epoch is bumped by each transaction (`transaction.version` 2).
+pub(super) const TRANSACTION_V2_PRODUCER: i64 = 1;
+pub(super) const NON_IDEMPOTENT: i64 = PRODUCERS - 1;
+
+/// The number of distinct keys.
+pub(super) const KEYS: u8 = 12;
+
+pub(super) const DELETE_RETENTION_MS: i64 = 100;
+pub(super) const RETENTION_MS: i64 = 250;
+
+pub(super) type Value = Option<u16>;
+
+#[derive(Clone, Debug)]
+pub(super) enum Step {
+    Write {
+        producer: i64,
+        records: Vec<(u8, Value)>,
+    },
+    EndTransaction {
+        producer: i64,
+        commits: bool,
+    },
+    /// Resends the last batch, as after a lost response.
+    Retry {
+        producer: i64,
+    },
+    Compact,
+    /// Compaction for lack of space.
+    Reclaim,
+    /// Compaction with concurrent steps: before the first new segment is written, and after.
+    CompactConcurrently(Vec<Self>, Vec<Self>),
+    EnforceRetention,
+    /// Deletes the given percentage of the log's offsets, from its start.
+    DeleteRecords(i64),
+    Wait(i64),
+    Restart,
+    /// Crashes the process after this many file operations.
+    CrashAfter(usize),
+    /// `Fail(n, m)` lets `n` file operations succeed and the next `m` fail, without a crash.
+    Fail(usize, usize),
+}
+
+/// A record that was stored.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ModelRecord {
+    producer: i64,
+    key: u8,
+    value: Value,
+    /// Whether the record is committed; `None` while its transaction is open.
+    is_committed: Option<bool>,
+}
+
+/// A batch that a producer has sent, or a marker.
+#[derive(Clone, Debug)]
+pub(super) enum Append {
+    Records(i64, Vec<(u8, Value)>),
+    Marker(i64, bool),
+}
+
+/// A log under test, and the model of the records that it has acknowledged.
+pub(super) struct Fixture {
+    pub(super) directory: Option<Directory>,
+    config: LogContext,
+    topic_config: TopicConfig,
+    pub(super) log: Mutex<Log>,
+    /// How many times the log was opened.
+    open_count: usize,
+    /// Whether an injected I/O error stands for a crash, and whether any `Step::Fail` has run.
+    crashes: bool,
+    may_fail: bool,
+    pub(super) now: i64,
+    stored: BTreeMap<i64, ModelRecord>,
+    end: i64,
+    /// The epoch and the next sequence of each producer, and the last batch with its offset.
+    sequences: BTreeMap<i64, (i16, i32)>,
+    last: BTreeMap<i64, (Vec<u8>, i64)>,
+    /// Records below this offset were deleted by retention, and may reappear after a restart.
+    retention_start: i64,
+    /// Records below this offset were deleted by a client, and must not reappear.
+    deleted_until: i64,
+}
+
+pub(super) fn config(deletes: bool) -> LogContext {
+    let compaction = Compaction {
+        min_dirty_ratio: 0.0,
+        min_lag_ms: 0,
+        max_lag_ms: i64::MAX,
+        delete_retention_ms: DELETE_RETENTION_MS,
+    };
+    let log_config = LogConfig {
+        retention_ms: deletes.then_some(RETENTION_MS),
+        may_delete: deletes,
+        segment_bytes: 400,
+        compaction: Some(compaction),
+        ..LogConfig::default()
+    };
+    LogContext { config: log_config, ..LogContext::default() }
+}
+
+impl Fixture {
+    pub(super) fn new(config: LogContext, has_files: bool, compression: &str) -> Self {
+        static COUNT: AtomicUsize = AtomicUsize::new(0);
+        let name = format!("compaction-{}", COUNT.fetch_add(1, Ordering::Relaxed));
+        let directory = has_files.then(|| Directory::new(&name).unwrap());
+        let overrides =
+            ConfigOverrides::from([("compression.type".to_owned(), compression.to_owned())]);
+        let topic_config = TopicConfig::new(&Defaults::of(&Args::default()), overrides).unwrap();
+        let log = Mutex::new(Log::in_memory(&config));
+        let mut fixture = Self {
+            directory,
+            config,
+            topic_config,
+            log,
+            open_count: 0,
+            crashes: true,
+            may_fail: false,
+            now: 1_000_000,
+            stored: BTreeMap::new(),
+            end: 0,
+            sequences: BTreeMap::new(),
+            last: BTreeMap::new(),
+            retention_start: 0,
+            deleted_until: 0,
+        };
+        fixture.restart();
+        fixture
+    }
+
+    pub(super) fn time(&self) -> Timestamp {
+        Timestamp::from_millis(self.now)
+    }
+
+    pub(super) fn step(&mut self, step: Step) {
+        let has_open = self.stored.values().any(|record| record.is_committed.is_none());
+        match step {
+            Step::Write { producer, records } => self.send(Append::Records(producer, records)),
+            Step::EndTransaction { producer, commits } => {
+                if self.first_open(producer).is_some() {
+                    self.send(Append::Marker(producer, commits));
+                }
+            }
+            Step::Retry { producer } => self.retry(producer),
+            Step::Compact => {
+                let compacted = compact(&self.log, self.time());
+                assert!(compacted.is_ok() || self.has_failed(), "{compacted:?}");
+            }
+            Step::Reclaim => {
+                let reclaimed = reclaim(&self.log, self.time());
+                assert!(reclaimed.is_ok() || self.has_failed(), "{reclaimed:?}");
+            }
+            Step::CompactConcurrently(before, after) => self.compact_concurrently(before, after),
+            Step::EnforceRetention if !has_open => {
+                let result = lock(&self.log).enforce_retention(self.time());
+                assert!(result.is_ok() || self.has_failed(), "{result:?}");
+            }
+            Step::DeleteRecords(percent) if !has_open => self.delete(percent),
+            Step::EnforceRetention | Step::DeleteRecords(_) => {}
+            Step::Wait(ms) => self.now += ms,
+            Step::Restart => self.restart(),
+            Step::CrashAfter(operations) => {
+                if self.directory.is_some() {
+                    self.crashes = true;
+                    injection::crash_after(operations);
+                }
+            }
+            Step::Fail(after, count) => {
+                (self.crashes, self.may_fail) = (false, true);
+                injection::fail_after(after, count);
+            }
+        }
+        self.retention_start = self.retention_start.max(lock(&self.log).start());
+        if self.crashes && injection::is_failing() {
+            injection::clear();
+            self.restart();
+        }
+    }
+
+    fn has_failed(&self) -> bool {
+        self.may_fail || injection::is_failing()
+    }
+
+    fn compact_concurrently(&mut self, before: Vec<Step>, after: Vec<Step>) {
+        let open_count = self.open_count;
+        let Some(mut pass) = Pass::begin(&self.log, self.time(), Cause::Schedule) else { return };
+        for step in before {
+            self.step(step);
+        }
+        if self.open_count != open_count {
+            return;
+        }
+        let cleaned = pass.rewrite_next();
+        for step in after {
+            self.step(step);
+        }
+        if self.open_count == open_count {
+            let compacted = pass.finish(&self.log, cleaned);
+            assert!(compacted.is_ok() || self.has_failed(), "{compacted:?}");
+        }
+    }
+
+    /// Reopens the log from its files, and retries if recovery hits an injected failure.
+    fn restart(&mut self) {
+        let Some(directory) = &self.directory else { return };
+        self.open_count += 1;
+        let open = || Log::open(&self.config, directory.path(), self.time());
+        let mut opened = open();
+        if injection::is_failing() || self.may_fail && opened.is_err() {
+            injection::clear();
+            opened = open();
+        }
+        self.log = Mutex::new(opened.unwrap().0);
+        assert!(lock(&self.log).start() <= self.retention_start, "a failed deletion took effect");
+        assert_eq!(directory.files("damaged").unwrap(), [] as [std::path::PathBuf; 0]);
+    }
+
+    fn batch(&self, producer: i64, records: &[(u8, Value)]) -> Vec<u8> {
+        let mut header = BatchHeader::new(self.time());
+        if producer != NON_IDEMPOTENT {
+            header.producer_id = producer;
+            (header.producer_epoch, header.base_sequence) = self.sequence(producer);
+            header.is_transactional = producer < TRANSACTIONAL;
+        }
+        let records: Vec<_> =
+            records.iter().map(|(key, value)| ([*key], value.map(u16::to_be_bytes))).collect();
+        let records =
+            records.iter().map(|(key, value)| (&key[..], value.as_ref().map(|value| &value[..])));
+        encode_records(header, records).unwrap()
+    }
+
+    fn produce(&self, batch: &[u8]) -> Result<Appended, ErrorCode> {
+        lock(&self.log).produce_with(&self.topic_config.validator, batch, self.time())
+    }
+
+    fn end_transaction(&self, producer: i64, commits: bool) -> Result<Appended, ErrorCode> {
+        let (epoch, _) = self.sequence(producer);
+        let (epoch, version) = match producer {
+            TRANSACTION_V2_PRODUCER => (epoch + 1, TransactionVersion::V2),
+            _ => (epoch, TransactionVersion::V0),
+        };
+        let marker = marker(ProducerKey::new(producer, epoch), commits, version);
+        lock(&self.log).end_transaction(&marker, self.time())
+    }
+
+    fn sequence(&self, producer: i64) -> (i16, i32) {
+        self.sequences.get(&producer).copied().unwrap_or_default()
+    }
+
+    pub(super) fn send(&mut self, append: Append) {
+        let (appended, batch) = match &append {
+            Append::Records(producer, records) => {
+                let batch = self.batch(*producer, records);
+                (self.produce(&batch), batch)
+            }
+            Append::Marker(producer, commits) => {
+                (self.end_transaction(*producer, *commits), Vec::new())
+            }
+        };
+        match appended {
+            Ok(appended) => assert_eq!(appended.offsets.start, self.end),
+            Err(_) if !self.crashes => return,
+            Err(error) if self.may_have_lost_sequence(&append, error) => return,
+            Err(error) => {
+                assert!(injection::is_failing(), "{error:?}");
+                // The client has no response, so the batch may be stored or not.
+                injection::clear();
+                self.restart();
+                if lock(&self.log).end() == self.end {
+                    return;
+                }
+            }
+        }
+        self.record_stored(append, batch);
+    }
+
+    /// A failed snapshot write is ignored, so that a full disk can be emptied. After a restart the
+    /// sequence number of a producer whose records were all deleted is then unknown.
+    fn may_have_lost_sequence(&self, append: &Append, code: ErrorCode) -> bool {
+        let Append::Records(producer, _) = append else { return false };
+        let is_deleted = self.last.get(producer).is_some_and(|last| last.1 < self.retention_start);
+        self.may_fail && is_deleted && code == ErrorCode::OutOfOrderSequenceNumber
+    }
+
+    /// Adds a stored batch to the model.
+    fn record_stored(&mut self, append: Append, batch: Vec<u8>) {
+        match append {
+            Append::Records(producer, records) => {
+                self.last.insert(producer, (batch, self.end));
+                for (key, value) in records {
+                    let is_committed = (producer >= TRANSACTIONAL).then_some(true);
+                    self.stored.insert(self.end, ModelRecord { producer, key, value, is_committed });
+                    self.end += 1;
+                    self.sequences.entry(producer).or_default().1 += 1;
+                }
+            }
+            Append::Marker(producer, commits) => {
+                let records = self.stored.values_mut().filter(|it| it.producer == producer);
+                records
+                    .for_each(|record| record.is_committed = record.is_committed.or(Some(commits)));
+                if producer == TRANSACTION_V2_PRODUCER {
+                    self.sequences.insert(producer, (self.sequence(producer).0 + 1, 0));
+                    self.last.remove(&producer);
+                }
+                self.end += 1;
+            }
+        }
+    }
+
+    fn retry(&mut self, producer: i64) {
+        let Some((batch, offset)) = self.last.get(&producer).cloned() else { return };
+        // The state of a producer whose records were deleted may be gone.
+        if offset >= self.retention_start {
+            let retried = self.produce(&batch).unwrap();
+            assert_eq!((retried.offsets.start, retried.is_duplicate), (offset, true));
+        }
+    }
+
+    fn delete(&mut self, percent: i64) {
+        let mut log = lock(&self.log);
+        let before = log.start() + (log.end() - log.start()) * percent / 100;
+        let start = log.start();
+        if log.delete_records(before, self.time()).is_ok() {
+            assert_eq!(log.start(), before);
+            self.deleted_until = before;
+        } else {
+            assert!(self.has_failed() || !self.config.config.may_delete);
+            assert_eq!(log.start(), start);
+        }
+    }
+
+    fn first_open(&self, producer: i64) -> Option<i64> {
+        let mut records = self.stored.iter();
+        records.find(|(_, it)| it.producer == producer && it.is_committed.is_none()).map(|it| *it.0)
+    }
+
+    pub(super) fn check(&self) {
+        let log = lock(&self.log);
+        assert_eq!(log.end(), self.end);
+        assert!((self.deleted_until..=self.retention_start).contains(&log.start()));
+        let open = (0..TRANSACTIONAL).filter_map(|producer| self.first_open(producer)).min();
+        let stable = open.unwrap_or(self.end);
+        assert_eq!(log.last_stable_offset(), stable);
+
+        let mut seen = BTreeMap::new();
+        for (offset, key, value) in read(&log) {
+            let stored = &self.stored[&offset];
+            assert_eq!((stored.key, stored.value), (key, value), "offset {offset}");
+            assert_eq!(stored.is_committed, Some(true), "offset {offset}");
+            seen.insert(key, value);
+        }
+        for key in 0..KEYS {
+            let mut records = self.stored.range(..stable).rev();
+            let last = records.find(|(_, it)| it.key == key && it.is_committed == Some(true));
+            let last = last.filter(|(offset, _)| **offset >= log.start());
+            let seen = seen.get(&key).copied().flatten();
+            let is_deleted = last.is_none_or(|(offset, _)| *offset < self.retention_start);
+            if seen.is_some() || !is_deleted {
+                assert_eq!(seen, last.and_then(|(_, record)| record.value), "key {key}");
+            }
+        }
+    }
+}
+
+/// The offset, key and value of each record that a `read_committed` consumer reads.
+pub(super) fn read(log: &Log) -> Vec<(i64, u8, Value)> {
+    let found = log.state.fetch(log.start(), IsolationLevel::ReadCommitted, |offsets| {
+        let slice = log.read(offsets, usize::MAX, true);
+        (slice.pieces, slice.end)
+    });
+    let found = found.unwrap();
+    let mut aborted = found.aborted_transactions.unwrap();
+    aborted.sort_by_key(|aborted| aborted.first_offset);
+    let mut aborted = aborted.into_iter().peekable();
+    let (mut in_aborted, mut records) = (HashSet::new(), Vec::new());
+    let mut end = log.start();
+    for batch in found.records.iter().flat_map(plan::batches) {
+        batch.check_checksum().unwrap();
+        let header = batch.header();
+        assert!(header.base_offset >= end || end == log.start());
+        end = header.last_offset() + 1;
+        while let Some(next) = aborted.next_if(|it| it.first_offset <= header.last_offset()) {
+            in_aborted.insert(next.producer_id);
+        }
+        if header.is_control {
+            if let Content::Marker(marker) = batch.producer_batch().unwrap().content
+                && marker.kind == MarkerKind::Abort
+            {
+                in_aborted.remove(&header.producer_id);
+            }
+            continue;
+        }
+        if header.is_transactional && in_aborted.contains(&header.producer_id) {
+            continue;
+        }
+        let mut stored = Records::of(&batch, usize::MAX);
+        while let Some(record) = stored.next().unwrap() {
+            let offset = header.base_offset + i64::from(record.offset_delta);
+            if offset >= log.start() {
+                let value = record.value.map(|value| u16::from_be_bytes(value.try_into().unwrap()));
+                records.push((offset, record.key.unwrap()[0], value));
+            }
+        }
+    }
+    records
+}

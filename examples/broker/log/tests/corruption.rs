@@ -1,0 +1,233 @@
+//! Recovery removes only a torn write. Any other corruption loses no record, and is reported with
+//! the file's name.
+
+use super::crash::{NOW, config, observed, writers};
+use crate::log::{Log, LogContext, RecoveryStats, index};
+use crate::tests::crash::Directory;
+use kafka_coordination::broker::AbortedTransaction;
+use std::collections::BTreeMap;
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+
+/// A log with several segments, snapshots and aborted transactions, and its files.
+struct Fixture {
+    directory: Directory,
+    config: LogContext,
+    log: Log,
+    files: BTreeMap<PathBuf, Vec<u8>>,
+}
+
+impl Fixture {
+    fn new(name: &str, start: i64) -> Self {
+        let (directory, config) = (Directory::new(name).unwrap(), config(None));
+        let (mut log, _) = Log::open(&config, directory.path(), NOW).unwrap();
+        let mut writers = writers(1);
+        while log.local.segments.bases().len() < 3
+            || log.local.segments.active_bytes() < 250
+            || directory.files("txnindex").unwrap().is_empty()
+        {
+            writers.step(&mut log);
+        }
+        log.delete_records(start, NOW).unwrap();
+        Self { files: directory.contents(), directory, config, log }
+    }
+
+    fn open(&self) -> io::Result<(Log, RecoveryStats)> {
+        Log::open(&self.config, self.directory.path(), NOW)
+    }
+
+    fn restore(&self) {
+        for path in self.directory.contents().keys().filter(|it| !self.files.contains_key(*it)) {
+            fs::remove_file(path).unwrap();
+        }
+        self.files.iter().for_each(|(path, bytes)| fs::write(path, bytes).unwrap());
+    }
+
+    fn last_segment(&self) -> PathBuf {
+        self.directory.files("log").unwrap().pop().unwrap()
+    }
+
+    /// Checks that opening the log fails, that the error names `path`, and that no file changes.
+    fn assert_open_fails(&self, path: &Path, what: &str) {
+        let before = self.directory.contents();
+        let error = self.open().map(drop).expect_err(what).to_string();
+        assert!(error.contains(path.to_str().unwrap()), "{what}: {error}");
+        assert!(self.directory.contents() == before, "{what}");
+    }
+
+    fn assert_intact(&self, opened: &Log, what: &str) {
+        assert_eq!(observed(opened), observed(&self.log), "{what}");
+        let bytes =
+            |log: &Log| log.local.batches.read(0, i64::MAX, usize::MAX, true).pieces.concat();
+        assert!(bytes(opened) == bytes(&self.log), "{what}");
+    }
+}
+
+/// The bits to flip: all bits of each batch's bytes before the CRC, and one bit of every other
+/// byte.
+fn bits(segment: &[u8]) -> Vec<(usize, usize)> {
+    let (mut bits, mut batch) = (Vec::new(), 0);
+    while batch < segment.len() {
+        let length = u32::from_be_bytes(segment[batch + 8..batch + 12].try_into().unwrap());
+        let size = 12 + length as usize;
+        let of_byte = |at: usize| if at < 17 { 0..8 } else { at % 8..at % 8 + 1 };
+        bits.extend(
+            (0..size).flat_map(|at| of_byte(at).map(move |bit| (at, (batch + at) * 8 + bit))),
+        );
+        batch += size;
+    }
+    bits
+}
+
+fn flip(path: &Path, bytes: &[u8], bit: usize) {
+    let mut bytes = bytes.to_vec();
+    bytes[bit / 8] ^= 1 << (bit % 8);
+    fs::write(path, bytes).unwrap();
+}
+
+#[test]
+fn a_flipped_bit_in_a_segment_is_reported_and_nothing_is_truncated() {
+    let fixture = Fixture::new("flipped-segment", 0);
+    for path in fixture.directory.files("log").unwrap() {
+        let whole = &fixture.files[&path];
+        for (in_batch, bit) in bits(whole) {
+            let what = format!("{}, bit {bit}", path.display());
+            flip(&path, whole, bit);
+            if (12..16).contains(&in_batch) {
+                // A single node has only one leader epoch, so the stored value is ignored.
+                fixture.assert_intact(&fixture.open().unwrap().0, &what);
+                fixture.restore();
+            } else {
+                fixture.assert_open_fails(&path, &what);
+            }
+        }
+        fixture.restore();
+    }
+}
+
+#[test]
+fn a_corrupt_index_or_snapshot_is_quarantined_and_rebuilt() {
+    let fixture = Fixture::new("flipped-derived", 0);
+    let derived = ["txnindex", "snapshot"].map(|kind| fixture.directory.files(kind).unwrap());
+    for path in derived.concat() {
+        let whole = &fixture.files[&path];
+        for bit in (0..whole.len() * 8).step_by(9) {
+            flip(&path, whole, bit);
+            let damaged = fs::read(&path).unwrap();
+            fixture
+                .assert_intact(&fixture.open().unwrap().0, &format!("{}, {bit}", path.display()));
+            assert_eq!(fs::read(format!("{}.damaged", path.display())).unwrap(), damaged);
+            fixture.restore();
+        }
+    }
+}
+
+#[test]
+fn a_transaction_index_entry_has_kafkas_format() {
+    let entry = AbortedTransaction {
+        producer_id: 1,
+        first_offset: 2,
+        last_offset: 3,
+        last_stable_offset: 4,
+    };
+    let fields = [1_i64, 2, 3, 4].map(i64::to_be_bytes).concat();
+    assert_eq!(index::encode([&entry]), [&[0, 0][..], &fields].concat());
+}
+
+#[test]
+fn aborted_records_stay_aborted_without_their_index() {
+    let fixture = Fixture::new("no-index", 0);
+    let indexes = fixture.directory.files("txnindex").unwrap();
+    for index in &indexes {
+        fs::remove_file(index).unwrap();
+    }
+    fixture.assert_intact(&fixture.open().unwrap().0, "without indexes");
+    assert!(indexes.iter().all(|index| fs::read(index).unwrap() == fixture.files[index]));
+}
+
+#[test]
+fn a_missing_or_emptied_segment_is_reported() {
+    let fixture = Fixture::new("missing", 0);
+    let last = fixture.last_segment();
+    for path in fixture.directory.files("log").unwrap() {
+        fs::remove_file(&path).unwrap();
+        fixture.assert_open_fails(&path, "missing");
+        if path != last {
+            fs::write(&path, []).unwrap();
+            fixture.assert_open_fails(&path, "emptied");
+        }
+        fixture.restore();
+    }
+}
+
+#[test]
+fn a_torn_write_is_removed_with_its_trailing_zeros() {
+    let fixture = Fixture::new("torn", 0);
+    let path = fixture.last_segment();
+    let whole = &fixture.files[&path];
+    let last = fixture.log.local.batches.get(fixture.log.local.batches.len() - 1).unwrap();
+    for (written, zeros) in [(0, 4_096), (5, 0), (30, 4_096), (62, 0), (62, 3), (62, 4_096)] {
+        fs::write(&path, [whole, &last[..written], &vec![0; zeros]].concat()).unwrap();
+        let (opened, recovered) = fixture.open().unwrap();
+        fixture.assert_intact(&opened, &format!("{written} bytes and {zeros} zeros"));
+        assert_eq!(
+            (recovered.truncated_bytes, &fs::read(&path).unwrap()),
+            (written + zeros, whole)
+        );
+    }
+}
+
+#[test]
+fn an_overwritten_header_is_not_treated_as_a_torn_write() {
+    let fixture = Fixture::new("overwritten", 0);
+    let path = fixture.last_segment();
+    for (bytes, value) in [(0..61, 0), (0..61, 0x55), (8..12, 0x7f), (8..16, 0x01), (30..90, 0)] {
+        let mut damaged = fixture.files[&path].clone();
+        damaged[bytes.clone()].fill(value);
+        fs::write(&path, damaged).unwrap();
+        fixture.assert_open_fails(&path, &format!("{bytes:?}"));
+    }
+    // Both the length and the checksum are corrupt.
+    let mut damaged = fixture.files[&path].clone();
+    (damaged[9], damaged[18]) = (1, !damaged[18]);
+    fs::write(&path, damaged).unwrap();
+    fixture.assert_open_fails(&path, "two bytes");
+}
+
+#[test]
+fn the_start_file_tolerates_whitespace_but_not_a_changed_offset() {
+    let fixture = Fixture::new("start", 3);
+    let path = fixture.directory.path().join("start");
+    for content in ["3", "3\n", " 3\r\n", "\u{feff}3"] {
+        fs::write(&path, content).unwrap();
+        assert_eq!(fixture.open().unwrap().0.start(), 3, "{content:?}");
+    }
+    for content in ["2", "13", "", "-3", "three"] {
+        fs::write(&path, content).unwrap();
+        fixture.assert_open_fails(&path, content);
+    }
+    fs::remove_file(&path).unwrap();
+    fixture.assert_open_fails(&path, "missing");
+    // Earlier versions wrote no marker.
+    fs::remove_file(fixture.directory.files("start").unwrap().pop().unwrap()).unwrap();
+    fs::write(&path, "1000").unwrap();
+    fixture.assert_open_fails(&path, "beyond the end");
+    fs::write(&path, "2").unwrap();
+    assert_eq!(fixture.open().unwrap().0.start(), 2);
+}
+
+#[test]
+fn a_corrupt_cleaned_file_deletes_no_segment() {
+    let fixture = Fixture::new("list", 0);
+    let bases = fixture.log.local.segments.bases();
+    let (list, first) = (fixture.directory.path().join("cleaned"), fixture.files.keys().nth(1));
+    for content in [String::new(), "x\n".to_owned(), format!("{} {}\n", bases[1], bases[2])] {
+        fs::write(&list, &content).unwrap();
+        let is_last = content.ends_with(&format!(" {}\n", bases[bases.len() - 1]));
+        let named = if is_last || content.len() < 3 { &list } else { fixture.directory.path() };
+        fixture.assert_open_fails(named, &content);
+    }
+    fs::write(&list, format!("0 {}\n", bases[1])).unwrap();
+    fixture.assert_open_fails(first.unwrap(), "a replacement without its new segment");
+}

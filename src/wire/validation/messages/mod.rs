@@ -1,0 +1,95 @@
+//! The schemas of the supported messages, at the versions that Apache Kafka 4.4.0 serves.
+//!
+//! To add an API, put its schema in the matching submodule and list it below. The tests cover every
+//! listed schema.
+
+mod cluster;
+mod configs;
+#[cfg(feature = "cluster")]
+pub(super) mod controller;
+mod data;
+mod groups;
+mod offsets;
+mod raft;
+mod replication;
+pub(super) mod streams;
+mod transactions;
+mod voters;
+
+use super::schema::Message;
+
+/// All requests, sorted by API key.
+pub(super) const REQUESTS: &[Message] = &[
+    data::PRODUCE,
+    data::FETCH,
+    data::LIST_OFFSETS,
+    cluster::METADATA,
+    offsets::OFFSET_COMMIT,
+    offsets::OFFSET_FETCH,
+    groups::FIND_COORDINATOR,
+    groups::JOIN_GROUP,
+    groups::HEARTBEAT,
+    groups::LEAVE_GROUP,
+    groups::SYNC_GROUP,
+    groups::DESCRIBE_GROUPS,
+    groups::LIST_GROUPS,
+    cluster::API_VERSIONS,
+    cluster::CREATE_TOPICS,
+    cluster::DELETE_TOPICS,
+    data::DELETE_RECORDS,
+    transactions::INIT_PRODUCER_ID,
+    replication::OFFSET_FOR_LEADER_EPOCH,
+    transactions::ADD_PARTITIONS_TO_TXN,
+    transactions::ADD_OFFSETS_TO_TXN,
+    transactions::END_TXN,
+    transactions::WRITE_TXN_MARKERS,
+    offsets::TXN_OFFSET_COMMIT,
+    cluster::DESCRIBE_ACLS,
+    configs::DESCRIBE_CONFIGS,
+    configs::ALTER_CONFIGS,
+    cluster::DESCRIBE_LOG_DIRS,
+    cluster::CREATE_PARTITIONS,
+    groups::DELETE_GROUPS,
+    configs::INCREMENTAL_ALTER_CONFIGS,
+    offsets::OFFSET_DELETE,
+    raft::VOTE,
+    raft::BEGIN_QUORUM_EPOCH,
+    raft::END_QUORUM_EPOCH,
+    voters::DESCRIBE_QUORUM,
+    replication::ALTER_PARTITION,
+    cluster::UPDATE_FEATURES,
+    raft::FETCH_SNAPSHOT,
+    cluster::DESCRIBE_CLUSTER,
+    transactions::DESCRIBE_PRODUCERS,
+    transactions::DESCRIBE_TRANSACTIONS,
+    transactions::LIST_TRANSACTIONS,
+    transactions::ALLOCATE_PRODUCER_IDS,
+    groups::CONSUMER_GROUP_HEARTBEAT,
+    groups::CONSUMER_GROUP_DESCRIBE,
+    cluster::DESCRIBE_TOPIC_PARTITIONS,
+    voters::ADD_RAFT_VOTER,
+    voters::REMOVE_RAFT_VOTER,
+    voters::UPDATE_RAFT_VOTER,
+];
+
+/// The responses that this crate decodes, and the responses whose `kafka-protocol` type lacks a
+/// version. Sorted by API key.
+pub(super) const RESPONSES: &[Message] = &[
+    data::FETCH_RESPONSE,
+    data::LIST_OFFSETS_RESPONSE,
+    cluster::API_VERSIONS_RESPONSE,
+    transactions::ADD_PARTITIONS_TO_TXN_RESPONSE,
+    transactions::WRITE_TXN_MARKERS_RESPONSE,
+    offsets::TXN_OFFSET_COMMIT_RESPONSE,
+    cluster::DESCRIBE_LOG_DIRS_RESPONSE,
+    groups::DELETE_GROUPS_RESPONSE,
+    raft::VOTE_RESPONSE,
+    raft::BEGIN_QUORUM_EPOCH_RESPONSE,
+    raft::END_QUORUM_EPOCH_RESPONSE,
+    replication::ALTER_PARTITION_RESPONSE,
+    raft::FETCH_SNAPSHOT_RESPONSE,
+    transactions::ALLOCATE_PRODUCER_IDS_RESPONSE,
+    voters::ADD_RAFT_VOTER_RESPONSE,
+    voters::REMOVE_RAFT_VOTER_RESPONSE,
+    voters::UPDATE_RAFT_VOTER_RESPONSE,
+];

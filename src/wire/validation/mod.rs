@@ -1,0 +1,234 @@
+//! Validates and normalizes the bytes of a message before `kafka-protocol` decodes them.
+//!
+//! `kafka-protocol` preallocates an array from its declared length without checking the remaining
+//! input, and it rejects many messages that Kafka accepts. So a message is first validated against
+//! its schema ([`messages`]): [`check`](mod@check) rejects what Kafka rejects, and bounds what
+//! decoding allocates. Most messages are *canonical*: `kafka-protocol` decodes them as Kafka does.
+//! Any other message is first re-encoded in the form that `kafka-protocol` accepts ([`translate`]).
+//! In this module, *codec* means `kafka-protocol`.
+
+mod check;
+mod cursor;
+mod messages;
+mod schema;
+#[cfg(test)]
+mod tests;
+mod translate;
+mod utf8;
+
+use self::check::{CheckResult, check};
+use self::cursor::Cursor;
+use self::messages::{REQUESTS, RESPONSES};
+use self::schema::{Layout, Message};
+use super::WireError;
+use super::encode::malformed;
+use bytes::{Bytes, BytesMut};
+use core::fmt::Display;
+use core::ops::{Range, RangeInclusive};
+
+/// The request versions of an API that [`decode_request`](super::decode_request) supports: the same
+/// versions as Apache Kafka 4.4.0. `None` for an unsupported API.
+///
+/// O(log n) in the number of APIs.
+pub fn request_versions(api_key: i16) -> Option<RangeInclusive<i16>> {
+    find(REQUESTS, api_key).map(Message::versions)
+}
+
+/// The request versions of an API that `kafka-protocol` supports by itself.
+#[doc(hidden)]
+#[deprecated(note = "use `request_versions`, and `encode_response` for the responses")]
+pub fn supported_versions(api_key: i16) -> Option<RangeInclusive<i16>> {
+    find(REQUESTS, api_key).map(|message| message.first_version..=message.last_codec_version)
+}
+
+/// The response versions of an API that [`decode_response`](super::decode_response) supports.
+/// `None` for an unsupported API.
+///
+/// O(log n) in the number of APIs.
+pub fn supported_response_versions(api_key: i16) -> Option<RangeInclusive<i16>> {
+    find(RESPONSES, api_key).map(Message::versions)
+}
+
+/// A message that has been validated against its schema.
+#[derive(Debug)]
+pub(super) struct CheckedMessage {
+    header: CheckedPart,
+    body: CheckedPart,
+}
+
+/// The header or the body of a validated message.
+#[derive(Debug)]
+struct CheckedPart {
+    layout: Layout,
+    range: Range<usize>,
+    /// Whether `kafka-protocol` reads these bytes as Kafka does, if all strings are UTF-8.
+    is_canonical: bool,
+    elements: usize,
+}
+
+impl CheckedMessage {
+    /// The number of array elements and unknown tagged fields.
+    pub(super) const fn elements(&self) -> usize {
+        self.header.elements + self.body.elements
+    }
+
+    /// Decodes `message`, which must be the bytes that were validated. `header` and `body` decode
+    /// their part at the version passed to them. The result shares the message's buffer, unless a
+    /// part had to be re-encoded.
+    pub(super) fn decode<H, B, E: Display, F: Display>(
+        &self,
+        message: &Bytes,
+        header: impl Fn(&mut Bytes, i16) -> Result<H, E>,
+        body: impl Fn(&mut Bytes, i16) -> Result<B, F>,
+    ) -> Result<(H, B), WireError> {
+        let mut rest = message.clone();
+        let header = self.header.decode(message, &mut rest, header)?;
+        let body = self.body.decode(message, &mut rest, body)?;
+        Ok((header, body))
+    }
+}
+
+/// Validates a request, starting at its header. O(fields and elements present); allocates nothing.
+pub(super) fn check_request(
+    bytes: &[u8],
+    api_key: i16,
+    version: i16,
+) -> Result<CheckedMessage, WireError> {
+    let message = find_schema(REQUESTS, api_key, version)?;
+    check_parts(bytes, message.request_header(version), message.body(version))
+}
+
+/// Like [`check_request`], for streams groups. The body is always re-encoded before it is decoded,
+/// which replaces invalid UTF-8 as Java does.
+pub(super) fn check_streams_request(
+    bytes: &[u8],
+    api_key: i16,
+    version: i16,
+) -> Result<CheckedMessage, WireError> {
+    let message = find_schema(messages::streams::REQUESTS, api_key, version)?;
+    let mut checked = check_parts(bytes, message.request_header(version), message.body(version))?;
+    checked.body.is_canonical = false;
+    Ok(checked)
+}
+
+/// Like [`check_request`], for a response.
+pub(super) fn check_response(
+    bytes: &[u8],
+    api_key: i16,
+    version: i16,
+) -> Result<CheckedMessage, WireError> {
+    let message = find_schema(RESPONSES, api_key, version)?;
+    check_parts(bytes, message.response_header(version), message.body(version))
+}
+
+/// Like [`check_response`], but also covers the APIs that only a broker sends to the controller.
+#[cfg(feature = "cluster")]
+pub(super) fn check_controller_response(
+    bytes: &[u8],
+    api_key: i16,
+    version: i16,
+) -> Result<CheckedMessage, WireError> {
+    if find(RESPONSES, api_key).is_some() {
+        return check_response(bytes, api_key, version);
+    }
+    let message = find_schema(messages::controller::RESPONSES, api_key, version)?;
+    check_parts(bytes, message.response_header(version), message.body(version))
+}
+
+/// Appends the body of a request to `out`. `encode` appends the `kafka-protocol` encoding at the
+/// version passed to it, which is then translated to `version`.
+pub(super) fn encode_request<E: Display>(
+    api_key: i16,
+    version: i16,
+    out: &mut BytesMut,
+    encode: impl FnOnce(&mut BytesMut, i16) -> Result<(), E>,
+) -> Result<(), WireError> {
+    encode_body(find_schema(REQUESTS, api_key, version)?, version, out, encode)
+}
+
+/// Like [`encode_request`], for a response. If a response has no schema here, `kafka-protocol`
+/// supports all its versions.
+pub(super) fn encode_response<E: Display>(
+    api_key: i16,
+    version: i16,
+    out: &mut BytesMut,
+    encode: impl FnOnce(&mut BytesMut, i16) -> Result<(), E>,
+) -> Result<(), WireError> {
+    match find_schema(RESPONSES, api_key, version) {
+        Err(WireError::UnsupportedApi { .. }) => {
+            encode(out, version).map_err(malformed(api_key, version))
+        }
+        message => encode_body(message?, version, out, encode),
+    }
+}
+
+fn encode_body<E: Display>(
+    message: &Message,
+    version: i16,
+    out: &mut BytesMut,
+    encode: impl FnOnce(&mut BytesMut, i16) -> Result<(), E>,
+) -> Result<(), WireError> {
+    let layout = message.body(version);
+    let start = out.len();
+    encode(out, layout.codec_version).map_err(malformed(message.api_key, version))?;
+    if message.has_extra_fields() {
+        let body = out.split_off(start);
+        out.extend(translate::from_codec(&body, &layout)?);
+    }
+    Ok(())
+}
+
+/// Finds the schema of an API in `messages`, which must be sorted by API key.
+fn find(messages: &'static [Message], api_key: i16) -> Option<&'static Message> {
+    let index = messages.binary_search_by_key(&api_key, |message| message.api_key);
+    index.ok().and_then(|index| messages.get(index))
+}
+
+fn find_schema(
+    messages: &'static [Message],
+    api_key: i16,
+    version: i16,
+) -> Result<&'static Message, WireError> {
+    let message = find(messages, api_key).ok_or(WireError::UnsupportedApi { api_key })?;
+    let &Message { first_version: first, last_version: last, .. } = message;
+    if !(first..=last).contains(&version) {
+        return Err(WireError::UnsupportedVersion { api_key, version, first, last });
+    }
+    Ok(message)
+}
+
+/// Validates the header and the body. Trailing bytes after the body are ignored.
+fn check_parts(bytes: &[u8], header: Layout, body: Layout) -> Result<CheckedMessage, WireError> {
+    let header = CheckedPart::check(bytes, 0, header)?;
+    let body = CheckedPart::check(bytes, header.range.end, body)?;
+    Ok(CheckedMessage { header, body })
+}
+
+impl CheckedPart {
+    fn check(bytes: &[u8], start: usize, layout: Layout) -> Result<Self, WireError> {
+        let mut cursor = Cursor::new(bytes, start, layout.is_flexible);
+        let CheckResult { is_canonical, elements } = check(&mut cursor, &layout)?;
+        Ok(Self { layout, range: start..cursor.offset(), is_canonical, elements })
+    }
+
+    /// Decodes this part of `message`, which starts at `rest`, and advances `rest` past it.
+    fn decode<T, E: Display>(
+        &self,
+        message: &Bytes,
+        rest: &mut Bytes,
+        decode: impl Fn(&mut Bytes, i16) -> Result<T, E>,
+    ) -> Result<T, WireError> {
+        let Layout { api_key, version, codec_version, .. } = self.layout;
+        if self.is_canonical
+            && let Ok(decoded) = decode(rest, codec_version)
+        {
+            debug_assert_eq!(rest.len(), message.len() - self.range.end, "read to the end");
+            return Ok(decoded);
+        }
+        // A canonical part gets here only if a string is not UTF-8.
+        let part = message.get(self.range.clone()).unwrap_or_default();
+        let mut reencoded = Bytes::from(translate::to_codec(part, &self.layout)?);
+        *rest = message.slice(self.range.end..);
+        decode(&mut reencoded, codec_version).map_err(malformed(api_key, version))
+    }
+}

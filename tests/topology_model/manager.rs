@@ -1,0 +1,282 @@
+//! The crate's `TopologyManager` as a coordinator, with one group or with two. Every cleanup and
+//! `DeleteGroups` has to wait for the second group, whose delete call returns in a scheduled step
+//! and always fails.
+
+use crate::coordinator::{Call, CallResult, Coordinator, Effect, GROUP, Ranks, View};
+use kafka_coordination::topology::{
+    BackoffConfig, Belief, ClassicJoin, DeleteCall, Description, Ending, Fencing, GetEnding,
+    Groups, Life, OperationId, Plugin, PushRequest, SetCall, StoredEpoch, StreamsGroup, Token,
+    TopologyConfig, TopologyEffect, TopologyEpoch, TopologyManager,
+};
+use kafka_coordination::{ErrorCode, Monotonic, Random};
+use std::collections::{BTreeMap, VecDeque};
+use std::hash::{Hash, Hasher};
+use std::num::NonZeroU32;
+
+/// The maximum lifetime of a call, if the plugin does not fence.
+const LIFETIME_MS: u8 = 1;
+
+struct ZeroRandom;
+
+impl Random for ZeroRandom {
+    fn below(&mut self, _: NonZeroU32) -> u32 {
+        0
+    }
+}
+
+#[derive(Clone, Debug)]
+enum PluginCall {
+    Set(SetCall),
+    Delete(DeleteCall),
+}
+
+/// The id of the second group.
+const OTHER: &str = "other";
+
+/// The group states that the manager reads.
+struct Snapshot<const HAS_OTHER: bool>(View);
+
+impl<const HAS_OTHER: bool> Snapshot<HAS_OTHER> {
+    fn of(group_id: &str, group: Option<StreamsGroup>) -> Option<StreamsGroup> {
+        if group_id == GROUP {
+            return group;
+        }
+        let belief = Belief { stored: StoredEpoch::Uncertain, failed: None };
+        HAS_OTHER.then_some(StreamsGroup { current: None, belief, life: Life::Empty })
+    }
+}
+
+impl<const HAS_OTHER: bool> Groups for Snapshot<HAS_OTHER> {
+    fn latest(&self, group_id: &str) -> Option<StreamsGroup> {
+        Self::of(group_id, self.0.latest.streams())
+    }
+
+    fn committed(&self, group_id: &str) -> Option<StreamsGroup> {
+        Self::of(group_id, self.0.committed.streams())
+    }
+
+    fn has_member(&self, _: &str, _: &str) -> bool {
+        self.0.latest.streams().is_some_and(|group| group.life == Life::Live)
+    }
+
+    fn has_offsets(&self, _: &str) -> bool {
+        false
+    }
+}
+
+/// The manager with one group.
+pub(crate) type OneGroup = Manager<false, true>;
+/// The manager with two groups.
+pub(crate) type TwoGroups = Manager<true, true>;
+/// The manager with one group, and a plugin that does not fence.
+pub(crate) type Unfenced = Manager<false, false>;
+
+#[derive(Clone, Debug)]
+pub(crate) struct Manager<const HAS_OTHER: bool, const FENCES: bool> {
+    inner: TopologyManager,
+    now: Monotonic,
+    /// The manager's operations and calls, keyed by the ids and tokens that the model uses.
+    operations: BTreeMap<u64, OperationId>,
+    calls: BTreeMap<Token, PluginCall>,
+    /// Delete calls for the second group, keyed by the id of the scheduled step that ends each.
+    other_group_calls: BTreeMap<u64, DeleteCall>,
+    next_step: u64,
+    /// The effects of classic joins that were admitted immediately.
+    effects: VecDeque<Effect>,
+}
+
+impl<const HAS_OTHER: bool, const FENCES: bool> Coordinator for Manager<HAS_OTHER, FENCES> {
+    const FENCES: bool = FENCES;
+
+    fn new(leader_epoch: i32, view: View) -> Self {
+        // The model needs no backoff windows.
+        let backoff = BackoffConfig::default().with_initial_ms(0);
+        let lifetime = Fencing::Lifetime { lifetime_ms: LIFETIME_MS.into() };
+        let plugin = Plugin::Present(if FENCES { Fencing::Tokens } else { lifetime });
+        let config = TopologyConfig::default().with_plugin(plugin).with_backoff(backoff);
+        let mut manager = Self {
+            inner: TopologyManager::new(config),
+            now: Monotonic::from_millis(0),
+            operations: BTreeMap::new(),
+            calls: BTreeMap::new(),
+            other_group_calls: BTreeMap::new(),
+            next_step: 0,
+            effects: VecDeque::new(),
+        };
+        manager.inner.loaded(leader_epoch, manager.now).expect("it is new");
+        manager.observe(view);
+        manager
+    }
+
+    fn reload_shard(&mut self, leader_epoch: i32, view: View) {
+        self.inner.unloaded();
+        self.operations.clear();
+        self.inner.loaded(leader_epoch, self.now).expect("the shard was unloaded");
+        self.observe(view);
+    }
+
+    fn push(&mut self, view: View) {
+        let current = view.latest.streams().and_then(|group| group.current);
+        let push = PushRequest {
+            group_id: GROUP,
+            member_id: "m",
+            topology_epoch: current.map_or(-1, TopologyEpoch::get),
+            description: Description::WellFormed,
+        };
+        let operation =
+            self.inner.push(&push, &Snapshot::<HAS_OTHER>(view), &mut ZeroRandom, self.now);
+        self.operations.insert(operation.number(), operation);
+    }
+
+    fn cleanup(&mut self, view: View) {
+        let _ = self.inner.start_cleanup(&Snapshot::<HAS_OTHER>(view), self.now);
+    }
+
+    fn delete_groups(&mut self, view: View) {
+        let group_ids = [GROUP, OTHER].into_iter().take(if HAS_OTHER { 2 } else { 1 });
+        self.inner.delete_groups(group_ids, &Snapshot::<HAS_OTHER>(view), self.now);
+    }
+
+    fn classic_join(&mut self, view: View) {
+        if self.inner.classic_join(GROUP, &Snapshot::<HAS_OTHER>(view), self.now)
+            == ClassicJoin::Admitted
+        {
+            self.effects.push_back(Effect::Convert);
+        }
+    }
+
+    fn scheduled(&self) -> Vec<u64> {
+        self.other_group_calls.keys().copied().collect()
+    }
+
+    fn step(&mut self, step: u64, view: View) {
+        if let Some(call) = self.other_group_calls.remove(&step) {
+            let (groups, ending) = (Snapshot::<HAS_OTHER>(view), Ending::Failed(None));
+            self.inner.delete_ended(&call, ending, &groups, &mut ZeroRandom, self.now);
+        }
+    }
+
+    fn written(&mut self, operation: u64, is_committed: bool, view: View) {
+        let result = if is_committed { Ok(()) } else { Err(ErrorCode::RequestTimedOut) };
+        if let Some(operation) = self.operations.get(&operation) {
+            self.inner.written(
+                *operation,
+                result,
+                &Snapshot::<HAS_OTHER>(view),
+                &mut ZeroRandom,
+                self.now,
+            );
+        }
+    }
+
+    fn ended(&mut self, call: Call, end: CallResult, view: View) {
+        let ending = match end {
+            CallResult::Done => Ending::Done,
+            CallResult::Refused => Ending::Refused(None),
+            CallResult::Failed => Ending::Failed(None),
+        };
+        let groups = Snapshot::<HAS_OTHER>(view);
+        match self.calls.remove(&call.token) {
+            Some(PluginCall::Set(call)) => {
+                self.inner.set_ended(&call, ending, &groups, &mut ZeroRandom, self.now);
+            }
+            Some(PluginCall::Delete(call)) => {
+                self.inner.delete_ended(&call, ending, &groups, &mut ZeroRandom, self.now);
+            }
+            None => {}
+        }
+    }
+
+    fn observe(&mut self, view: View) {
+        let groups = Snapshot::<HAS_OTHER>(view);
+        for group_id in [GROUP, OTHER] {
+            self.inner.observe(group_id, groups.latest(group_id).as_ref());
+        }
+    }
+
+    fn poll(&mut self) -> Option<Effect> {
+        if let Some(effect) = self.effects.pop_front() {
+            return Some(effect);
+        }
+        loop {
+            return Some(match self.inner.poll_effect()? {
+                TopologyEffect::Write { operation, beliefs, .. } => {
+                    self.operations.insert(operation.number(), operation);
+                    assert_eq!(beliefs.len(), 1, "there is one group");
+                    Effect::Write { operation: operation.number(), belief: beliefs[0].belief }
+                }
+                TopologyEffect::AwaitCommit { operation } => {
+                    self.operations.insert(operation.number(), operation);
+                    Effect::Await { operation: operation.number() }
+                }
+                TopologyEffect::Set { call, .. } => {
+                    let (token, sets) = (call.token(), Some(call.epoch()));
+                    self.calls.insert(token, PluginCall::Set(call));
+                    Effect::Call(Call { token, sets })
+                }
+                TopologyEffect::Delete(call) if &**call.group_id() == OTHER => {
+                    self.other_group_calls.insert(self.next_step, call);
+                    self.next_step += 1;
+                    continue;
+                }
+                TopologyEffect::Delete(call) => {
+                    let token = call.token();
+                    self.calls.insert(token, PluginCall::Delete(call));
+                    Effect::Call(Call { token, sets: None })
+                }
+                TopologyEffect::DeleteGroups { remaining, .. } if !remaining.is_empty() => {
+                    Effect::Tombstone
+                }
+                TopologyEffect::Join { .. } => Effect::Convert,
+                _ => continue,
+            });
+        }
+    }
+
+    fn may_remove(&self, view: View) -> bool {
+        self.inner.may_remove(GROUP, view.latest.streams().as_ref())
+    }
+
+    fn may_expire(&self, view: View) -> bool {
+        self.may_remove(view)
+    }
+
+    fn get_found_nothing(&mut self, view: View) {
+        if let Some(group) = view.latest.streams()
+            && let StoredEpoch::Held(epoch) = group.belief.stored
+        {
+            let groups = Snapshot::<HAS_OTHER>(view);
+            self.inner.described(GROUP, epoch, GetEnding::Missing, &groups);
+        }
+    }
+
+    fn wait(&mut self) {
+        self.now = self.now.saturating_add(LIFETIME_MS.into());
+    }
+
+    fn operations(&self) -> usize {
+        self.inner.operation_count()
+    }
+
+    fn hash_state(
+        &self,
+        mut operations: Vec<u64>,
+        mut tokens: Vec<Token>,
+        state: &mut impl Hasher,
+    ) -> Ranks {
+        let exported = self.inner.export().expect("all effects are polled");
+        operations.extend(exported.operations.iter().map(|(id, _)| id.number()));
+        tokens.extend(exported.calls.iter().map(|call| call.token));
+        let ranks = Ranks::new(operations, tokens);
+        for (id, operation) in &exported.operations {
+            (ranks.operation(id.number()), operation).hash(state);
+        }
+        for call in &exported.calls {
+            (ranks.token(call.token), ranks.operation(call.operation.number())).hash(state);
+        }
+        exported.cycle.map(|id| ranks.operation(id.number())).hash(state);
+        exported.uncleaned.hash(state);
+        self.other_group_calls.len().hash(state);
+        ranks
+    }
+}
