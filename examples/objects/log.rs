@@ -58,7 +58,8 @@ impl Log {
         // [
         let mut producers = BTreeMap::new();
         // ]
-        for name in store.list(&prefix)? {
+        // The prefix of partition 1 of topic `a` also matches the objects of a topic `a-1`.
+        for name in store.list(&prefix)?.into_iter().filter(|it| it.len() == prefix.len() + 20) {
             let object = store.get(&name)?;
             end += record_count(&object).ok_or(ErrorKind::InvalidData)?;
             objects.insert(end, name);
