@@ -234,24 +234,24 @@ pub(super) fn describe_transactions(
 }
 
 pub(super) fn list_transactions(
-    request: ListTransactionsRequest,
+    request: &ListTransactionsRequest,
     context: &Context<'_>,
 ) -> Exchange {
     let error_result =
         |code: ErrorCode| ListTransactionsResponse::default().with_error_code(code.code());
-    let filters = ListFilters::new(&request);
+    let filters = ListFilters::new(request);
     let compiled = match filters.pattern().map(context.compile_id_pattern) {
         Some(None) => {
             return Exchange::from_response(error_result(ErrorCode::InvalidRegularExpression));
         }
         compiled => compiled.flatten(),
     };
-    let (response, shared) = (filters.response([]), Arc::new((request, compiled)));
+    let (response, shared) = (filters.response([]), Arc::new((filters.into_shared(), compiled)));
     let calls = (0..context.transaction_partitions).map(|partition| {
         let shared = Arc::clone(&shared);
         TransactionCall::query(partition, move |shard, env| {
-            let filters = ListFilters::new(&shared.0);
-            let matches = |id: &str| shared.1.as_ref().is_none_or(|matches| matches(id));
+            let (filters, compiled) = &*shared;
+            let matches = |id: &str| compiled.as_ref().is_none_or(|matches| matches(id));
             let filter = filters.filter(&matches);
             let listed = shard.coordinator().list(&filter, env.time).map_err(|it| it.code())?;
             Ok(filters.response(listed).transaction_states)

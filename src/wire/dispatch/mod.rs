@@ -153,7 +153,7 @@ impl Exchange {
             RequestKind::ListGroups(it) => admin::list_groups(it, context),
             RequestKind::DeleteGroups(it) => admin::delete_groups(&it, context),
             RequestKind::DescribeTransactions(it) => admin::describe_transactions(&it, context),
-            RequestKind::ListTransactions(it) => admin::list_transactions(it, context),
+            RequestKind::ListTransactions(it) => admin::list_transactions(&it, context),
             RequestKind::InitProducerId(it) => transactions::init_producer(it, context),
             RequestKind::AddPartitionsToTxn(it) => transactions::add_partitions(&it, context),
             RequestKind::AddOffsetsToTxn(it) => transactions::add_offsets(&it, context),

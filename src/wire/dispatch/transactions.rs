@@ -130,13 +130,14 @@ pub(super) fn add_partitions(
             response.answer(index, Err(code));
             continue;
         }
-        let mut last: Option<TopicName> = None;
+        let mut last: Option<(*const str, Result<TopicName, ErrorCode>)> = None;
         let names = it.check(|topic, partition| {
-            let name = match last.take().filter(|name| name.as_str() == topic) {
-                Some(name) => name,
-                None => authorize(Resource::Topic(topic)).map(|()| topic.into())?,
-            };
-            context.check_partition(topic, partition).map(|()| last.insert(name).clone())
+            // A topic name can be long, so it is authorized and copied once for its partitions.
+            last.take_if(|&mut (name, _)| !core::ptr::eq(name, topic));
+            let (_, name) = last.get_or_insert_with(|| {
+                (core::ptr::from_ref(topic), authorize(Resource::Topic(topic)).map(|()| topic.into()))
+            });
+            name.clone().and_then(|name| context.check_partition(topic, partition).map(|()| name))
         });
         match names {
             Ok(names) => {

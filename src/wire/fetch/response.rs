@@ -126,8 +126,12 @@ pub fn error_response(
         return response.finish();
     }
     for topic in &request.topics {
-        for partition in &topic.partitions {
-            response.push(TopicId::ZERO, &topic.topic, partition_error(partition.partition, error));
+        // A topic name can be long, so only the first partition is pushed by name.
+        let mut partitions = topic.partitions.iter().map(|it| partition_error(it.partition, error));
+        let Some(first) = partitions.next() else { continue };
+        response.push(TopicId::ZERO, &topic.topic, first);
+        if let Some(entry) = response.message.responses.last_mut() {
+            entry.partitions.extend(partitions);
         }
     }
     response.finish()

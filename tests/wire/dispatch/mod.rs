@@ -24,6 +24,7 @@ use requests::{
     add_offsets, add_partitions, codes, commit, consumer_join, end, fetch, group_requests, init,
     join, markers, str_bytes, transaction_requests, txn_commit,
 };
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 const OK: ErrorCode = ErrorCode::None;
 
@@ -269,6 +270,29 @@ fn add_partitions_to_txn_adds_or_verifies_with_a_result_per_partition() {
     assert_eq!(codes(&host.serve(3, add_partitions(producer, &["orders"]))), [OK]);
     let verified = host.serve(5, add_partitions(producer, &["secret", "orders"]));
     assert_eq!(codes(&verified), [ErrorCode::TransactionAbortable, OK]);
+}
+
+#[test]
+fn add_partitions_to_txn_authorizes_a_topic_once_for_all_its_partitions() {
+    static CHECKS: AtomicUsize = AtomicUsize::new(0);
+    let mut host = Host::new();
+    let producer = start_producer(&mut host, "t");
+    host.authorizer = |_, resource| {
+        let Resource::Topic(topic) = resource else { return true };
+        CHECKS.fetch_add(1, Ordering::Relaxed);
+        topic != "secret"
+    };
+    let mut request = add_partitions(producer, &["missing", "secret", "orders"]);
+    for topic in &mut request.v3_and_below_topics {
+        topic.partitions = vec![2, 1];
+    }
+    let (unknown, denied) =
+        (ErrorCode::UnknownTopicOrPartition, ErrorCode::TopicAuthorizationFailed);
+    assert_eq!(
+        codes(&host.serve(3, request)),
+        [unknown, unknown, denied, denied, unknown, ErrorCode::OperationNotAttempted]
+    );
+    assert_eq!(CHECKS.load(Ordering::Relaxed), 3);
 }
 
 #[test]
