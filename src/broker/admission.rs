@@ -54,8 +54,8 @@ impl Admission {
         &self.unconfirmed.partition
     }
 
-    /// Calls `send` with the `AddPartitionsToTxn` request for the coordinator, and with its
-    /// `verifyOnly`, which depends on the version of the client's request.
+    /// Calls `send` with the `AddPartitionsToTxn` request for the coordinator and its `verifyOnly`
+    /// flag. The flag depends on the version of the client's request.
     pub fn with_request<T>(
         &self,
         transactional_id: &str,

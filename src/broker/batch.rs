@@ -59,7 +59,7 @@ pub enum LogError {
         /// The coordinator's error, translated for the client's request.
         code: ErrorCode,
     },
-    /// This broker does not lead the partition, or leads it in another epoch than the request's.
+    /// This broker is not the partition's leader, or its leader epoch differs from the request's.
     #[error("this broker is not the leader")]
     NotLeader,
     /// The host's storage failed to store the batch.

@@ -37,8 +37,8 @@ pub struct GroupShard {
     leader_epoch: Option<i32>,
     replayed_end_offset: i64,
     encoder: BatchEncoder,
-    /// The transactional requests since the last poll, with the verification guard or the marker
-    /// that the log needs for their writes.
+    /// The `TxnOffsetCommit` and `WriteTxnMarkers` requests since the last poll, each with the
+    /// verification guard or the marker that the log needs to append its write.
     txn_commits: Vec<(RequestId, ProducerKey, Option<Admitted>)>,
     markers: Vec<(RequestId, TransactionMarker)>,
 }

@@ -211,7 +211,7 @@ impl PartitionLog {
         self.producers.expire(now)
     }
 
-    /// Changes the config of the producers, as [`ProducerStates::reconfigure`] does.
+    /// Changes the producer state config, as [`ProducerStates::reconfigure`] does.
     pub fn reconfigure(&mut self, config: ProducerConfig) {
         self.producers.reconfigure(config.with_verification(Verify::On));
     }
@@ -257,8 +257,8 @@ impl PartitionLog {
         }
     }
 
-    /// Raises the high watermark, at most to the log end offset, and with it the last stable
-    /// offset. Without followers, pass the log end offset after each append.
+    /// Raises the high watermark, at most to the log end offset, and updates the last stable
+    /// offset. If the partition has no followers, pass the log end offset after each append.
     pub fn advance_high_watermark(&mut self, offset: i64) {
         #[cfg(feature = "cluster")]
         debug_assert!(self.replica.is_none(), "only `Replication` changes an open log");

@@ -1,8 +1,9 @@
 //! Connects the state machines to each other, so that a broker built on them has exactly-once
 //! semantics.
 //!
-//! Like the state machines, this layer does no I/O. The host stores and reads bytes, advances the
-//! high watermark, and delivers requests and transaction markers, locally or over the network.
+//! Like the state machines, this layer does no I/O. The host (the broker that embeds this crate)
+//! stores and reads bytes, advances the high watermark, and delivers requests and transaction
+//! markers, locally or over the network.
 //!
 //! | one instance per | type | Kafka's class |
 //! | --- | --- | --- |

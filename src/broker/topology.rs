@@ -83,7 +83,7 @@ type DeleteResults = Vec<(Box<str>, Result<(), DeleteGroupError>)>;
 
 #[derive(Debug)]
 enum Intercepted {
-    /// A heartbeat of a group whose description is not stored.
+    /// A heartbeat of a group whose topology description is not stored.
     Heartbeat { group_id: Box<str>, version: i16, member_epoch: i32 },
     /// A classic join of an empty streams group whose description may be stored.
     Join(Box<OwnedJoin>),
@@ -93,7 +93,7 @@ enum Intercepted {
 
 #[derive(Debug)]
 enum PendingRequest {
-    /// A description update. Holds the description until the plugin is called.
+    /// A `StreamsGroupTopologyDescriptionUpdate`. Holds the description until the plugin is called.
     Push(Option<TopologyDescription>),
     /// A `JoinGroup`, with the response of the first attempt.
     Join(Box<OwnedJoin>, JoinAnswer),
@@ -261,8 +261,9 @@ impl TopologyDriver {
         _ = self.manager.loaded(leader_epoch, now);
     }
 
-    /// Fails every waiting request. The results of plugin calls in flight are not recorded: their
-    /// groups stay marked as uncertain in the log, and the next coordinator repairs them.
+    /// Fails every waiting request. The results of plugin calls in flight are not recorded: the
+    /// stored epochs of their groups stay `Uncertain` in the log, and the next coordinator repairs
+    /// them.
     pub(super) fn close(&mut self) {
         let code = ErrorCode::NotCoordinator;
         self.manager.unloaded();
@@ -295,8 +296,8 @@ impl TopologyDriver {
     }
 
     /// Passes events and effects between the coordinator and the manager until neither has any. It
-    /// runs after each call to the manager, so that no request sees a group before the manager's
-    /// decision is written.
+    /// runs after each call to the manager, so that the manager's records are written before
+    /// another request reads the group.
     fn process_effects(&mut self, groups: &mut GroupCoordinator, env: &mut GroupEnv<'_>) {
         loop {
             if let Some(effect) = self.manager.poll_effect() {
@@ -380,7 +381,8 @@ impl TopologyDriver {
     /// request is retried or waits for the manager.
     ///
     /// Deviation: `DeleteGroups` first deletes the groups that have no description. In Kafka those
-    /// groups also fail if the barrier record of another group cannot be written.
+    /// groups also fail if another group's barrier record (which marks its stored epoch as
+    /// uncertain) cannot be written.
     pub(super) fn on_response(
         &mut self,
         request: RequestId,
@@ -488,8 +490,8 @@ fn has_description((_, result): &(Box<str>, Result<(), DeleteGroupError>)) -> bo
     *result == Err(DeleteGroupError::DescriptionStored)
 }
 
-/// Checks the node types. As Kafka does, it drops duplicate names, and the fields that do not apply
-/// to a node's type.
+/// Validates the node types of a description. As Kafka does, it drops duplicate names, and the
+/// fields that do not apply to a node's type.
 fn normalize(description: &mut TopologyDescription) -> Description {
     let TopologyDescription { subtopologies, global_stores } = description;
     let store_nodes = global_stores.iter_mut().flat_map(|(source, processor)| [source, processor]);

@@ -14,6 +14,8 @@ use crate::time::Timestamp;
 /// The first version of `Produce` that may carry Zstandard (KIP-110).
 const ZSTD_VERSION: i16 = 7;
 
+/// The maximum number of record errors in a response.
+///
 /// Deviation: Kafka lists every invalid record, and a small compressed batch can have millions.
 const MAX_RECORD_ERRORS: usize = 10_000;
 
@@ -106,7 +108,8 @@ impl RecordCodec for DecompressOnly<'_> {
 pub struct LogValidator {
     /// `max.message.bytes`.
     pub max_message_bytes: usize,
-    /// `max.decompressed.message.bytes`: the size of one record of a compressed batch.
+    /// `max.decompressed.message.bytes`: the maximum uncompressed size of one record of a
+    /// compressed batch.
     pub max_decompressed_message_bytes: usize,
     /// Whether `cleanup.policy` has `compact`, so that each record needs a key.
     pub is_compacted: bool,
@@ -190,7 +193,8 @@ impl RecordValidator<'_> {
         self.index = self.index.saturating_add(1);
     }
 
-    /// As in Kafka, an invalid timestamp in any record decides the error code.
+    /// Adds an error for the current record. As in Kafka, an invalid timestamp in any record
+    /// determines the batch's error code.
     #[cold]
     fn reject_record(&mut self, code: ErrorCode, reason: &'static str) {
         if self.batch_error.is_none() || code == ErrorCode::InvalidTimestamp {
@@ -239,7 +243,8 @@ impl LogValidator {
         }
         let (sent, []) = RecordBatch::read_first(records)? else { return Err(ONE_BATCH) };
         self.check_header(&sent, version)?;
-        // The records have the producer's timestamps, whatever the header's flag claims.
+        // Validate the producer's record timestamps, even if the header has the `LogAppendTime`
+        // flag.
         let batch = sent.with_create_time();
         let checked = self.check_records(&batch, now, codec)?;
         let max_timestamp = match self.timestamp_type {

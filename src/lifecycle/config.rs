@@ -71,7 +71,7 @@ pub struct Registration {
     /// The ids of the log directories, at least one.
     pub directories: Vec<LogDirectoryId>,
     /// The result of [`CleanShutdown::previous_epoch`](super::CleanShutdown::previous_epoch).
-    /// It must be `None` unless all records of the previous incarnation are on the disk.
+    /// It must be `None` unless all records of the previous incarnation were flushed to disk.
     pub previous_epoch: Option<i64>,
 }
 

@@ -1,4 +1,4 @@
-//! The states, requests and effects of a broker's lifecycle.
+//! The states and requests of a broker's lifecycle, and its effects (actions for the host).
 
 use crate::error_code::ErrorCode;
 use crate::log_directory::LogDirectoryId;
@@ -32,7 +32,7 @@ pub struct Heartbeat {
     pub broker_epoch: i64,
     /// The offset of the last published image, or -1.
     pub metadata_offset: i64,
-    /// Whether the broker is not ready yet.
+    /// Whether the broker asks to stay fenced, because it is not ready yet.
     pub want_fence: bool,
     /// Whether the broker is in controlled shutdown.
     pub want_shut_down: bool,
@@ -69,20 +69,20 @@ pub enum LifecycleEffect {
     /// Send the [`registration`](super::BrokerLifecycle::registration), then call
     /// [`handle_registration_response`](super::BrokerLifecycle::handle_registration_response).
     Register {
-        /// The id under which to report the result.
+        /// The request id to pass back with the result.
         request: RequestId,
     },
     /// Send a heartbeat, then call
     /// [`handle_heartbeat_response`](super::BrokerLifecycle::handle_heartbeat_response).
     Heartbeat {
-        /// The id under which to report the result.
+        /// The request id to pass back with the result.
         request: RequestId,
         /// The request.
         heartbeat: Heartbeat,
     },
     /// The broker has entered this state.
     Entered(BrokerState),
-    /// A request has failed, and will be retried. Every error is retried, so log it for the
+    /// A request has failed, and will be retried. No error is fatal, so log the error for the
     /// operator.
     Failed(ErrorCode),
     /// The controller has not acknowledged a failed log directory within

@@ -81,7 +81,8 @@ impl MetaProperties {
     }
 }
 
-/// `.kafka_cleanshutdown`: all records of the incarnation with this epoch are on the disk.
+/// `.kafka_cleanshutdown`: marks that the broker incarnation with this epoch flushed all records to
+/// disk.
 ///
 /// Write and sync this file after all logs are synced. Delete it, durably, before any log is
 /// written.

@@ -212,8 +212,8 @@ impl BrokerLifecycle {
         }
     }
 
-    /// Sets the metadata offset for heartbeats, and the `metadata.version`. A host with its own
-    /// image calls this instead of [`handle_update`](Self::handle_update).
+    /// Sets the metadata offset for heartbeats, and the `metadata.version`. A host that does not
+    /// use `MetadataLoader` calls this instead of [`handle_update`](Self::handle_update).
     pub const fn published(&mut self, offset: i64, metadata_version: i16) {
         (self.metadata_offset, self.metadata_version) = (offset, metadata_version);
     }

@@ -5,7 +5,7 @@
 //! Starting -> Recovery -> Running -> PendingControlledShutdown -> ShuttingDown
 //! ```
 //!
-//! | state entered | the host |
+//! | state entered | the host (the broker that embeds this crate) |
 //! | --- | --- |
 //! | `Starting` | follows the metadata log, and passes each update to [`handle_update`](BrokerLifecycle::handle_update) without acting on it |
 //! | `Recovery` | opens its logs, applies [`from_empty`](crate::metadata::ImageUpdate::from_empty), sends its [`directory_assignments`], and calls [`ready`](BrokerLifecycle::ready) |

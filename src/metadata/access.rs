@@ -17,7 +17,8 @@ use rpds::RedBlackTreeMapSync;
 /// tokens.
 pub(super) type Key = Arc<[u8]>;
 
-/// The encoded record that set each entry. It has no `Debug`, since credentials are secret.
+/// Maps each entry's key to the encoded record that set the entry. It has no `Debug`, since
+/// credentials are secret.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub(super) struct AccessRecords(RedBlackTreeMapSync<Key, Arc<[u8]>>);
 

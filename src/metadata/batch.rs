@@ -45,7 +45,7 @@ impl<'a> Batch<'a> {
         self.0.header().last_offset().saturating_add(1)
     }
 
-    /// The values of a data batch. A control batch has none.
+    /// Iterates over the record values of a data batch. Yields nothing for a control batch.
     pub(super) fn values(
         self,
     ) -> Result<impl Iterator<Item = Result<RecordValue<'a>, LoadError>>, LoadError> {

@@ -24,7 +24,8 @@ type ByName<T> = RedBlackTreeMapSync<Arc<str>, T>;
 /// The keys and values of one resource.
 pub(super) type Entries = ByName<Arc<str>>;
 
-/// Invariant: no nested map is empty. It has no `Debug`, since values may be passwords.
+/// The configs, by resource type and resource name. It has no `Debug`, since values may be
+/// passwords. Invariant: no nested map is empty.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub(super) struct Configs(RedBlackTreeMapSync<ConfigResourceType, ByName<Entries>>);
 

@@ -86,8 +86,8 @@ pub enum ReplayError {
     /// No ACL has this id.
     #[error("no ACL has the id {id}")]
     UnknownAcl { id: Uuid },
-    /// A metadata transaction begins within another, or ends without having begun. A snapshot must
-    /// not contain transactions.
+    /// A metadata transaction begins while another is open, or ends while none is open. A snapshot
+    /// must not contain transactions.
     #[error("it does not fit the state of the metadata transaction")]
     Transaction,
     /// A string is too long after its invalid UTF-8 is replaced with U+FFFD.

@@ -66,7 +66,8 @@ pub struct MetadataLoader {
 #[derive(Clone, Default)]
 struct StagedImage {
     image: ClusterImage,
-    /// What may have changed since this image was staged.
+    /// The entries that may have changed since the last publication, or for a transaction since it
+    /// began.
     dirty: DirtyKeys,
 }
 
@@ -122,8 +123,8 @@ impl MetadataLoader {
         Ok(self.log_faults(faults))
     }
 
-    /// Replaces the image by the content of a snapshot file, and drops an open transaction.
-    /// `end_offset` and `epoch` are the snapshot's id. Returns the records that had to be skipped.
+    /// Replaces the image with the content of a snapshot file, and drops an open transaction.
+    /// `end_offset` and `epoch` are the snapshot's id. Returns a fault for each skipped record.
     ///
     /// A snapshot that ends before [`next_offset`](Self::next_offset) is ignored. The bootstrap
     /// checkpoint is also ignored, because it was never committed. O(bytes + *n* log *n*).
@@ -150,7 +151,7 @@ impl MetadataLoader {
 
     /// Loads records that do not come from a log, for a single broker that is its own controller.
     /// They count as one batch that ends at `offset`, or at [`next_offset`](Self::next_offset) if
-    /// that is higher. Returns the records that had to be skipped. O(log *n*) for each record.
+    /// that is higher. Returns a fault for each skipped record. O(log *n*) for each record.
     ///
     /// Group coordinators persist the metadata offsets of images, so `offset` must keep increasing
     /// across restarts. A timestamp is a suitable value.
@@ -220,6 +221,8 @@ impl MetadataLoader {
         Ok(())
     }
 
+    /// Applies a record to the open metadata transaction if there is one, otherwise to `committed`.
+    ///
     /// Deviation: Kafka publishes the records of an aborted transaction if another record follows
     /// the abort before the next publication.
     fn replay(&mut self, record: &MetadataRecord<'_>, offset: i64) -> Result<(), ReplayError> {

@@ -1,4 +1,5 @@
-//! The cluster's metadata, which the host passes to the state machines.
+//! The cluster's metadata, which the host (the broker that embeds this crate) passes to the state
+//! machines.
 //!
 //! Two traits define what the state machines need, for hosts that keep metadata in their own way:
 //! [`TopicNames`] maps topic ids to names, and [`MetadataImage`] has topics with their partitions,

@@ -20,8 +20,10 @@ pub struct PartitionRegistration {
     lists: StoredLists,
 }
 
-/// Invariant: `Inline` whenever the lists fit, with zeros in unused slots, so that equal lists
-/// have equal representations. There is one directory for each replica.
+/// The replica lists and directories of a partition, with one directory for each replica.
+///
+/// Invariant: `Inline` whenever the lists are within its capacity, with zeros in unused slots, so
+/// that equal lists have equal representations.
 #[derive(Clone, PartialEq, Eq)]
 enum StoredLists {
     /// The usual partition: up to three replicas, no reassignment and no ELR.
@@ -41,7 +43,7 @@ enum StoredLists {
     },
 }
 
-/// The lists of a partition, borrowed from a record or from a registration.
+/// The replica lists and directories of a partition, borrowed from a record or a registration.
 #[derive(Default)]
 struct ReplicaLists<'a> {
     replicas: List<'a, i32>,

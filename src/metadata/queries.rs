@@ -15,7 +15,7 @@ use core::fmt::Write as _;
 use core::ops::Bound;
 use rpds::RedBlackTreeMapSync;
 
-/// The content of an image besides topics and brokers.
+/// The content of an image other than topics and brokers.
 #[derive(Clone, Default)]
 pub(super) struct ClusterState {
     /// Invariant: no level is 0.
@@ -42,7 +42,7 @@ impl ClusterImage {
         (0..).zip(self.topics.get(&topic).into_iter().flat_map(|topic| &topic.partitions))
     }
 
-    /// The names of the topics from `first` on, ascending.
+    /// The topic names in ascending order, starting at `first`.
     pub fn topic_names_from<'a>(&'a self, first: &'a str) -> impl Iterator<Item = &'a str> {
         let range = (Bound::Included(first), Bound::Unbounded);
         self.ids_by_name.range::<str, _>(range).map(|(name, _)| name.as_str())

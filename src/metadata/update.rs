@@ -13,8 +13,8 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;
 
-/// What may differ between two images. Only these entries are compared, so the cost of an update is
-/// proportional to its changes.
+/// The keys of the entries that may differ between two images. Only these entries are compared, so
+/// the cost of an update is proportional to its changes.
 #[derive(Clone, Default)]
 pub(super) struct DirtyKeys {
     /// The changed partition indexes of each topic; `None` for the whole topic.

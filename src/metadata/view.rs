@@ -55,10 +55,10 @@ impl CoordinatorType {
 ///
 /// A broker keeps one instance, and passes each image that it applies to
 /// [`observe`](Self::observe). Group ids and transactional ids then keep their coordinators even if
-/// an operator adds partitions to an internal topic. The default value uses the image's current
-/// partition counts.
+/// an operator adds partitions to an internal topic. An instance that has observed no image uses
+/// the current partition counts.
 ///
-/// Deviation: Kafka pins the partition counts when a broker starts, from the broker's config if a
+/// Deviation: Kafka caches the partition counts when a broker starts, from the broker's config if a
 /// topic does not exist yet. Brokers with different configs then disagree about coordinators.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CoordinatorPartitions {
@@ -67,7 +67,7 @@ pub struct CoordinatorPartitions {
 }
 
 impl CoordinatorPartitions {
-    /// Pins the partition count of each internal topic that exists, until that topic is deleted.
+    /// Caches the partition count of each internal topic that exists, until that topic is deleted.
     pub fn observe(&mut self, image: &ClusterImage) {
         self.groups = self.get(image, CoordinatorType::Group);
         self.transactions = self.get(image, CoordinatorType::Transaction);

@@ -127,8 +127,8 @@ impl AlterPartitionQueue {
 }
 
 impl Partition {
-    /// Proposes an ISR of the leader and the followers that are `included`. Does nothing while an
-    /// earlier proposal is unresolved: the next fetch or lag check retries.
+    /// Proposes an ISR of the leader and the followers for which `included` returns true. Does
+    /// nothing while an earlier proposal is pending: the next fetch or lag check retries.
     pub(super) fn propose_isr(
         &mut self,
         included: impl Fn(&RemoteReplica) -> bool,
@@ -177,7 +177,8 @@ impl Partition {
         tracing::info!(topic = %self.topic, partition = self.id.partition, ?error, "ISR change failed");
         cx.stats.failed_isr_updates += 1;
         match error {
-            // Only these two errors prove that no attempt was applied.
+            // Only these two errors prove that the controller applied neither this request nor an
+            // earlier attempt.
             ErrorCode::IneligibleReplica | ErrorCode::OperationNotAttempted => {
                 if let Role::Leader(leader) = &mut self.role {
                     leader.clear_pending_isr_change();

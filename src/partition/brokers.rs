@@ -11,9 +11,9 @@ use alloc::vec::Vec;
 pub struct BrokerState<'a> {
     /// The broker epoch of its registration.
     pub epoch: i64,
-    /// Whether the controller has fenced it.
+    /// Whether the controller has fenced the broker.
     pub is_fenced: bool,
-    /// Whether it is in controlled shutdown.
+    /// Whether the broker is in controlled shutdown.
     pub is_shutting_down: bool,
     /// `broker.rack`.
     pub rack: Option<&'a str>,
@@ -30,7 +30,7 @@ pub(super) struct Broker {
     pub(super) alive_epoch: Option<i64>,
     pub(super) is_shutting_down: bool,
     rack: Option<Box<str>>,
-    /// The broker epoch and the time of its last fetch request.
+    /// The broker epoch in the broker's last fetch request, and the time of that request.
     pub(super) last_fetch: Option<(i64, Monotonic)>,
 }
 

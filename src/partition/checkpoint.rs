@@ -1,4 +1,4 @@
-//! The text files that Kafka keeps next to its logs.
+//! The checkpoint files and `partition.metadata`, in Kafka's text formats.
 //!
 //! Write each file to `NAME.tmp`, sync it, and rename it. All functions are linear in the size of
 //! the file.
@@ -176,7 +176,8 @@ fn decode_entries<'a, const N: usize>(
     Ok(())
 }
 
-/// Splits a line into exactly `N` fields. Returns `None` for any other count, or a leading blank.
+/// Splits a line into exactly `N` fields. Returns `None` for any other count, or for leading
+/// whitespace.
 fn fields<const N: usize>(line: &str) -> Option<[&str; N]> {
     let mut words = line.split(WHITESPACE).filter(|word| !word.is_empty());
     let mut fields = [""; N];

@@ -1,4 +1,4 @@
-//! The effects that the host executes, in order.
+//! The effects of a `ReplicaManager`: the actions that the host executes, in order.
 
 use super::alter_partition::AlterPartitionRequest;
 use super::follower::{ListOffsetsTarget, LogUpdate, PendingListOffsets};

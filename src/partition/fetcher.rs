@@ -78,8 +78,8 @@ impl<'a> FetchPartitions<'a> {
     /// Whether a partition is in both [`removed`](Self::removed) and [`changed`](Self::changed).
     /// O(log n) for each removed partition.
     ///
-    /// If so, send a full fetch request. The leader's session counts the partition's high watermark
-    /// as reported, but another leader may have lowered the follower's high watermark in between.
+    /// If so, send a full fetch request. The leader's session does not resend an unchanged high
+    /// watermark, but another leader may have lowered the follower's high watermark in between.
     pub fn has_readded(self) -> bool {
         let mut removed = self.removed().filter_map(|(id, _)| self.partitions.find(id));
         removed.any(|it| it.is_ready() && self.fetcher.partition_keys.contains(&it.key))
@@ -119,7 +119,7 @@ pub(super) enum FetchState {
 #[derive(Debug, Default)]
 pub(super) struct FollowerState {
     state: FetchState,
-    /// Whether the partition is among the fetcher's unsent changes.
+    /// Whether the partition is in the `changed` list of the fetcher's `next_delta`.
     has_unsent_change: bool,
     /// Whether the last request to the leader contained the partition.
     is_in_request: bool,
@@ -202,7 +202,8 @@ pub(super) struct Fetchers {
 }
 
 impl Fetchers {
-    /// Consumes the queued wakeup of a fetcher. Returns whether it can still send a request.
+    /// Marks a fetcher's queued `Fetch` effect as polled. Returns whether the fetcher can still
+    /// send a request.
     pub(super) fn take_wakeup(&mut self, leader_id: i32) -> bool {
         self.by_leader.get_mut(&leader_id).is_some_and(|fetcher| {
             fetcher.is_wakeup_queued = false;
@@ -216,7 +217,8 @@ impl Fetchers {
 }
 
 impl Partition {
-    /// Becomes a stopped follower of the current leader, if there is one.
+    /// Makes this replica a follower in the state `Stopped`, and adds it to the fetcher of the
+    /// current leader, if there is one.
     pub(super) fn join_fetcher(&mut self, cx: &mut Context) {
         self.role = Role::Follower(FollowerState::default());
         if let Some(leader_id) = self.leader_id {

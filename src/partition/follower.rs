@@ -41,7 +41,7 @@ pub struct FetchedBatch {
     pub is_valid: bool,
 }
 
-/// The decision to modify a follower's log.
+/// A pending append to a follower's log, or a pending truncation.
 ///
 /// The partition is not fetched until the update is passed to [`ReplicaManager::log_updated`] or
 /// [`ReplicaManager::log_update_failed`]. Do not apply a registration to the partition before that
@@ -115,9 +115,9 @@ impl LogUpdate {
         self.append.as_ref().map_or(&[], |append| &append.new_epochs)
     }
 
-    /// Adds the log start offset from the leader's response with the diverging epoch. If the update
-    /// truncates the log to that offset or below, the log start offset also moves to the new log
-    /// end offset.
+    /// Sets the leader's log start offset, from the response that had the diverging epoch. If the
+    /// update truncates the log to that offset or below, the follower's log start offset also moves
+    /// to the new log end offset.
     ///
     /// A leader has no epochs below its log start offset, so it cannot validate the follower's
     /// records below that offset, which may never have been committed. If the follower kept those
@@ -171,7 +171,7 @@ impl PendingListOffsets {
         self.leader_id
     }
 
-    /// The current leader epoch of the request.
+    /// The request's `current_leader_epoch`.
     pub const fn leader_epoch(&self) -> i32 {
         self.leader_epoch
     }
@@ -191,7 +191,7 @@ impl PendingListOffsets {
 enum BatchError {
     /// A checksum does not match. The next fetch may succeed.
     Corrupt,
-    /// The batches do not continue this log.
+    /// The offsets or epochs of the batches are invalid, or overlap this log.
     Invalid(&'static str),
 }
 
@@ -263,7 +263,7 @@ impl ReplicaManager {
             (ListOffsetsTarget::Latest, Ok(_)) => {
                 partition.list_offsets(ListOffsetsTarget::Earliest, cx);
             }
-            // The leader has deleted the records that would continue this log.
+            // This log ends below the leader's log start offset.
             (ListOffsetsTarget::Earliest, Ok(offset)) if offset > end_offset => {
                 let operation = LogOperation::TruncateFully { start_offset: offset, batches: 0 };
                 return Some(partition.begin_update(operation, None, cx));
@@ -361,8 +361,8 @@ impl ReplicaManager {
     }
 
     /// Reports that the host cannot execute a log update now, and has left the log unchanged. The
-    /// partition backs off, and its next fetch leads to the same update. The exception is a
-    /// truncation of records without leader epochs: it marks the partition as
+    /// partition backs off, and its next fetch produces the same update. The exception is the
+    /// truncation of a non-empty log without leader epochs, which marks the partition as
     /// [failed](Self::log_update_failed).
     pub fn log_update_refused(&mut self, update: LogUpdate, now: Monotonic) {
         let partition = self.partitions.get_mut(update.key);

@@ -21,7 +21,7 @@ pub(super) struct LagCheck {
     deadline: Option<Monotonic>,
     /// A partition stays in the list until the next check, so that fetches never have to remove it.
     watched: Vec<PartitionKey>,
-    /// An empty list, kept for its capacity.
+    /// An empty list that is swapped with `watched` at each check, to reuse its allocation.
     spare_buffer: Vec<PartitionKey>,
 }
 

@@ -96,8 +96,8 @@ impl LeaderState {
 }
 
 impl Partition {
-    /// Advances a leader's high watermark, completes the operations that waited for it or for the
-    /// low watermark, and has the lag check watch the partition if necessary.
+    /// Advances a leader's high watermark, completes the delayed operations that the high or low
+    /// watermark now satisfies, and adds the partition to the next lag check if necessary.
     ///
     /// Deviation: this runs after every event that can move a watermark. Kafka does not recompute
     /// the high watermark when `min.insync.replicas` is lowered, an ISR change is rejected, or a

@@ -17,7 +17,8 @@ pub struct LogState {
 
 /// What has changed in a partition since its last [`Effect::Changed`](super::Effect::Changed).
 ///
-/// Each field names the `fetch::Change` to mark in a fetch session cache with change tracking.
+/// The field docs name the `fetch::Change` to mark in the fetch session cache, if the cache uses
+/// change tracking.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 #[allow(clippy::struct_excessive_bools, reason = "a set of independent flags")]

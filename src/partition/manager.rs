@@ -47,7 +47,7 @@ pub(super) struct Context {
     pub(super) stats: ReplicationStats,
 }
 
-/// Why a partition is removed. It determines the error of the requests that wait for replication.
+/// Why a partition is removed. It determines the error code for the partition's delayed operations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum RemovalReason {
@@ -74,7 +74,7 @@ pub struct ReplicationStats {
     pub isr_expands: u64,
     /// Accepted ISR changes that removed followers. Kafka: `IsrShrinksPerSec`.
     pub isr_shrinks: u64,
-    /// Proposed ISR changes that got an error or an unusable result. Kafka:
+    /// Proposed ISR changes that got an error, or a stale or invalid ISR, in the response. Kafka:
     /// `FailedIsrUpdatesPerSec`.
     pub failed_isr_updates: u64,
 }

@@ -3,15 +3,15 @@
 //!
 //! The controller decides which broker leads a partition. [`ReplicaManager`] decides the rest:
 //! which records are committed, when a write is acknowledged, which ISR to propose, and what a
-//! follower appends or truncates. It holds no records. The host keeps the logs and sends the
-//! requests.
+//! follower appends or truncates. It holds no records. The host (the broker that embeds this crate)
+//! keeps the logs and sends the requests.
 //!
 //! A follower's fetch acknowledges all records below its offset. Three rules make that safe:
 //!
 //! - The high watermark waits for every replica that the controller may elect (KIP-497, KIP-966).
 //! - A follower is proposed for the ISR only when it has all records that may be committed.
-//! - A follower's position counts only after its log was compared with the leader's by leader epoch
-//!   (KIP-101, KIP-279).
+//! - A follower's fetch offset counts as an acknowledgement only after its log was checked for
+//!   divergence by leader epoch (KIP-101, KIP-279).
 //!
 //! # What a host calls
 //!
@@ -29,7 +29,7 @@
 //! | after each of these | [`poll_effect`](ReplicaManager::poll_effect), [`next_deadline`](ReplicaManager::next_deadline) |
 //! | shutdown | [`begin_controlled_shutdown`](ReplicaManager::begin_controlled_shutdown), [`close`](ReplicaManager::close) |
 //!
-//! The host itself responds for a partition that is not open: `NOT_LEADER_OR_FOLLOWER` if the
+//! For a partition that is not open, the host builds the response: `NOT_LEADER_OR_FOLLOWER` if the
 //! partition is in the metadata, otherwise `UNKNOWN_TOPIC_OR_PARTITION`. The host also keeps the
 //! delayed fetches, since only the host knows the sizes of the records.
 //!

@@ -83,8 +83,8 @@ struct Timer {
 #[derive(Debug, Default)]
 pub(super) struct Purgatory {
     nodes: Slab<Node>,
-    /// The timer of a completed operation stays until it reaches the top of the heap, or until such
-    /// timers are the majority. The top timer always belongs to a pending operation.
+    /// The timer of a completed operation is stale. It stays until it reaches the top of the heap,
+    /// or until most timers are stale. The top timer always belongs to a pending operation.
     timers: BinaryHeap<Reverse<Timer>>,
     len: usize,
     sequence: u64,

@@ -80,8 +80,8 @@ pub enum FetchData {
 pub struct ListOffsets {
     /// The version of the request.
     pub version: i16,
-    /// A follower's broker id; -1 for a consumer; -2 for a debugging tool, which a follower serves
-    /// too.
+    /// A follower's broker id; -1 for a consumer; -2 for a debugging tool, whose request may also
+    /// go to a follower.
     pub replica_id: i32,
     /// The leader epoch in the client's metadata.
     pub current_leader_epoch: Option<i32>,
@@ -181,7 +181,8 @@ impl ReplicaManager {
             let limit = partition.max_fetchable_offset(fetch.last_stable_offset);
             partition.fetch_data(fetch.fetch_offset..limit, fetch.last_fetched_epoch)?
         };
-        // The selection depends on the followers' offsets, whose changes are not reported.
+        // Set `revisit`: the selection depends on the followers' offsets, whose changes cause no
+        // `Effect::Changed`.
         Ok(partition.fetch_read(data, rack.is_some()))
     }
 

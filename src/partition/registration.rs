@@ -103,8 +103,9 @@ impl Registration<'_> {
 }
 
 impl ReplicaManager {
-    /// Applies a partition's changed registration. Registrations may be skipped, as when one
-    /// metadata delta contains several. O(replicas · log replicas + operations that complete).
+    /// Applies a partition's changed registration. Intermediate registrations may be skipped, as
+    /// when one metadata delta contains several. O(replicas · log replicas + operations that
+    /// complete).
     ///
     /// For each metadata delta, pass the changed brokers first, then the deleted topics, then the
     /// partition registrations. After a restart, pass no changes until the metadata contains this
@@ -169,7 +170,7 @@ impl Partition {
         // acknowledges writes without waiting for a follower that the controller is about to add to
         // the ISR, and may elect as leader.
         let has_newer_epoch = is_new_epoch || registration.partition_epoch > self.partition_epoch;
-        // Deviation: Kafka keeps the followers' positions whenever this broker was already the
+        // Deviation: Kafka keeps the followers' fetch offsets whenever this broker was already the
         // leader. If epochs were skipped, another broker may have led, and the followers may have
         // truncated.
         let keeps_positions =
@@ -234,7 +235,7 @@ impl Partition {
         self.partition_epoch = registration.partition_epoch;
     }
 
-    /// Sets a leader's replicas, which are sorted. Followers that stay keep their state.
+    /// Sets a leader's replicas. `replicas` must be sorted. Existing followers keep their state.
     fn set_replicas(&mut self, replicas: &[i32], cx: &mut Context) {
         let Role::Leader(leader) = &mut self.role else { return };
         let own_id = cx.broker_id;

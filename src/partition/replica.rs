@@ -4,7 +4,7 @@ use super::brokers::{Broker, BrokerIndex, NO_BROKER_EPOCH};
 use super::read::FollowerFetch;
 use crate::time::Monotonic;
 
-/// The earliest possible time. Kafka uses 0, but a monotonic clock may start at 0.
+/// The time of an event that has not happened. Kafka uses 0, but a monotonic clock may start at 0.
 const NEVER: Monotonic = Monotonic::from_millis(i64::MIN);
 
 /// The log start offset and log end offset of a follower that has not fetched. It is below every
@@ -78,8 +78,8 @@ impl RemoteReplica {
         }
     }
 
-    /// Starts a leader epoch, in which a member of the ISR has the full `replica.lag.time.max.ms`
-    /// to fetch.
+    /// Resets the state for a new leader epoch. A member of the ISR then has the full
+    /// `replica.lag.time.max.ms` to fetch.
     pub(super) fn start_epoch(
         &mut self,
         keeps_position: bool,

@@ -35,7 +35,8 @@ pub struct Partition {
     pub(super) partition_epoch: i32,
     pub(super) min_insync_replicas: u32,
     pub(super) role: Role,
-    /// What the queued [`Effect::Changed`](super::Effect::Changed) will report, if there is one.
+    /// The changes that the queued [`Effect::Changed`](super::Effect::Changed) will report, if one
+    /// is queued.
     pub(super) pending_changes: Changes,
     /// Whether the lag check has this partition on its list.
     pub(super) is_in_lag_check: bool,
@@ -213,7 +214,7 @@ impl PartitionTable {
     }
 }
 
-/// The controller generates topic ids at random, so a fixed seed is safe.
+/// Hashes a partition id. The controller generates topic ids at random, so a fixed seed is safe.
 fn hash(id: TopicIdPartition) -> u64 {
     let hasher = FixedState::default();
     hasher.hash_one((id.topic_id.seeded_hash(&hasher), id.partition))

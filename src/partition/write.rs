@@ -43,7 +43,8 @@ impl Acks {
     }
 }
 
-/// The decision that the leader may append. Dropping it changes nothing.
+/// An append that the leader has approved, and the host has yet to write. Dropping it changes
+/// nothing.
 ///
 /// Until it is passed to [`ReplicaManager::appended`] or [`ReplicaManager::duplicate`], do not
 /// begin another append to the partition or apply a registration to the partition. Holding the

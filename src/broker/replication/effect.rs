@@ -1,4 +1,4 @@
-//! The effects that the host of a [`Replication`] executes.
+//! The effects of a [`Replication`]: the actions that the host executes for it.
 
 use super::Replication;
 use super::fetcher::ReplicaListOffsets;
@@ -46,7 +46,8 @@ pub enum ReplicationEffect {
     },
     /// Send this request to a leader. Then call [`Replication::handle_list_offsets_response`].
     ListOffsets(ReplicaListOffsets),
-    /// Pass this to [`PartitionLog::update`](crate::broker::PartitionLog::update).
+    /// Truncate a follower's log: pass this update to
+    /// [`PartitionLog::update`](crate::broker::PartitionLog::update).
     UpdateLog(FollowerUpdate<'static>),
 }
 

@@ -22,7 +22,7 @@ use core::iter;
 #[must_use = "fetching from this leader stalls until it is passed to `finish_fetch` or `fail_fetch`"]
 pub struct ReplicaFetch {
     pending: PendingFetch,
-    /// `None` until the session has seen the response.
+    /// The fetch session's validation result. `None` until the response has been validated.
     verdict: Option<ResponseVerdict>,
 }
 
@@ -164,7 +164,7 @@ impl Replication {
         Some((ReplicaFetch { pending, verdict: None }, plan))
     }
 
-    /// Checks a response against the session. Returns whether its partitions are to be passed to
+    /// Validates a response against the fetch session. Returns whether to pass its partitions to
     /// [`handle_fetched`](Self::handle_fetched). O(partitions of the response).
     #[must_use = "the partitions of a response that does not match its request are not used"]
     pub fn handle_fetch_response<'t, P: IntoIterator<Item = i32>>(
@@ -182,8 +182,9 @@ impl Replication {
     /// locked, and pass the update to [`PartitionLog::update`]. O(batches).
     ///
     /// Deviation: if the partition's high watermark cannot be used, because the response is stale
-    /// or has a diverging epoch, the next request is a full fetch. The leader's session counts that
-    /// high watermark as reported, so Kafka's follower receives it only with the next write.
+    /// or has a diverging epoch, the next request is a full fetch. The leader's session does not
+    /// resend an unchanged high watermark, so Kafka's follower receives it only with the next
+    /// write.
     #[must_use = "the partition is not fetched until its log is updated"]
     pub fn handle_fetched<'a>(
         &mut self,
@@ -217,8 +218,7 @@ impl Replication {
     /// Ends a fetch that got a response, after its partitions have been handled.
     pub fn finish_fetch(&mut self, fetch: ReplicaFetch, now: Monotonic) {
         match fetch.verdict {
-            // Without a backoff, a leader that responds wrongly would be fetched from in a busy
-            // loop.
+            // Without a backoff, invalid responses would cause a busy loop of fetches.
             None | Some(ResponseVerdict::Invalid(_)) => self.fail_fetch(fetch, now),
             Some(ResponseVerdict::Failed(error)) => {
                 self.manager.finish_fetch(fetch.pending, error, now);
@@ -235,8 +235,8 @@ impl Replication {
     }
 
     /// Handles the result of a [`ReplicaListOffsets`]: the offset, or the error, which is
-    /// `NETWORK_EXCEPTION` if there was no response. Returns what to pass to
-    /// [`PartitionLog::update`], if anything.
+    /// `NETWORK_EXCEPTION` if there was no response. Returns the update to pass to
+    /// [`PartitionLog::update`], if any.
     #[must_use = "the partition is not fetched until its log is updated"]
     pub fn handle_list_offsets_response(
         &mut self,

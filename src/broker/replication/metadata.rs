@@ -128,8 +128,8 @@ impl Replication {
             && !partition.is_some_and(|it| it.replicas().contains(&self.manager.broker_id()))
     }
 
-    /// Executes [`MetadataStep::Open`]. From now on only this type changes the log's leader epoch,
-    /// high watermark and start offset. O(epochs).
+    /// Executes [`MetadataStep::Open`]. From now on only `Replication` changes the log's leader
+    /// epoch, high watermark and start offset. O(epochs).
     ///
     /// `epochs` is the content of `leader-epoch-checkpoint`, plus each epoch of the stored batches
     /// that is above the file's latest epoch. It is empty for a new log.
@@ -158,8 +158,8 @@ impl Replication {
         let is_trimmed = *state.epochs() != epochs;
         let key = self.manager.open(change.id, change.topic.clone(), state, u32::MAX)?;
         if is_trimmed {
-            // The checkpoint file has epochs of lost records. They would look valid once the log
-            // has grown, so the file must be rewritten.
+            // The checkpoint file has epochs of lost records. These epochs would look valid once
+            // the log has grown, so the file must be rewritten.
             let changes = Changes { leader_epochs: true, ..Changes::default() };
             let (id, topic) = (change.id, change.topic.clone());
             self.changes.push_back(PartitionChange { id, topic, changes });

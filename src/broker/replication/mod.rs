@@ -153,8 +153,8 @@ impl Replication {
         self.manager.handle_timeout(now);
     }
 
-    /// Whether `replication-offset-checkpoint` is out of date, as
-    /// [`ReplicaManager::take_checkpoint_due`] returns it.
+    /// Returns whether `replication-offset-checkpoint` is out of date, and clears that flag, as
+    /// [`ReplicaManager::take_checkpoint_due`] does.
     pub fn take_checkpoint_due(&mut self) -> bool {
         self.manager.take_checkpoint_due()
     }
@@ -177,7 +177,7 @@ impl Replication {
         }
         let before = (log.leader_epoch(), log.high_watermark());
         let partition = self.partition(log);
-        // Detach the log temporarily: it accepts the calls below only while it is not open.
+        // Detach the log temporarily: the setters below assert that it is not open.
         log.replica = None;
         log.set_leader_epoch(partition.filter(|it| it.is_leader()).map(Partition::leader_epoch));
         if let Some(partition) = partition {

@@ -55,8 +55,8 @@ impl FetchOrigin {
     }
 }
 
-/// What a fetch may read from one partition. Keep the log locked until this value is passed to
-/// [`PartitionLog::read`].
+/// The offsets that a fetch may read from one partition, or the partition's error. Keep the log
+/// locked until this value is passed to [`PartitionLog::read`].
 #[derive(Debug)]
 #[must_use = "pass it to `PartitionLog::read`"]
 pub struct PendingRead {

@@ -60,7 +60,7 @@ pub trait LogStorage {
     ) -> Result<(), ErrorCode>;
 }
 
-/// The decision to append to a follower's log, or to truncate it.
+/// A pending append to a follower's log, or a pending truncation.
 #[derive(Debug)]
 #[must_use = "the partition is not fetched until this is passed to `PartitionLog::update`"]
 pub struct FollowerUpdate<'a> {

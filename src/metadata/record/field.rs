@@ -21,7 +21,7 @@ impl<T> fmt::Debug for Secret<T> {
     }
 }
 
-/// No element of a list has fields that depend on the version.
+/// The encoding of list elements. The version is 0, since no element has versioned fields.
 const FLEXIBLE: Encoding = Encoding { version: 0, is_flexible: true };
 
 /// The type of a field. `name` is the field's name, for errors.
