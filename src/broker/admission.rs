@@ -147,9 +147,9 @@ impl PartitionLog {
         if code == ErrorCode::None {
             return Ok(unconfirmed);
         }
-        let is_final = !code.is_retriable() && code != ErrorCode::ConcurrentTransactions;
+        let is_fatal = !code.is_retriable() && code != ErrorCode::ConcurrentTransactions;
         if let Some(guard) =
-            self.verification_guard(&unconfirmed, unconfirmed.producer).filter(|_| is_final)
+            self.verification_guard(&unconfirmed, unconfirmed.producer).filter(|_| is_fatal)
         {
             self.producers.abandon_verification(unconfirmed.producer.id, guard);
         }

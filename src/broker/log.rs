@@ -463,7 +463,7 @@ impl PartitionLog {
         let batch = LogBatch { header: &encoded, records, log: self };
         let offsets = batch.offsets();
         store(&batch).map_err(|code| LogError::Storage { code })?;
-        self.commit(append, now);
+        self.apply_append(append, now);
         Ok(Appended { offsets, max_timestamp: header.max_timestamp, is_duplicate: false })
     }
 
@@ -493,11 +493,11 @@ impl PartitionLog {
         let verdict = self.producers.push(&mut append, &batch.producer_batch()?)?;
         debug_assert!(!matches!(verdict, ProducerVerdict::Duplicate(_)), "only clients retry");
         store(self).map_err(|code| LogError::Storage { code })?;
-        self.commit(append, now);
+        self.apply_append(append, now);
         Ok(())
     }
 
-    fn commit(&mut self, append: Append, now: Timestamp) {
+    fn apply_append(&mut self, append: Append, now: Timestamp) {
         self.end_offset = append.end_offset().unwrap_or(self.end_offset);
         let committed = self.producers.commit(append, now);
         debug_assert_eq!(committed, Ok(()), "the log was borrowed since the append began");

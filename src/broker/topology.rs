@@ -399,10 +399,10 @@ impl TopologyDriver {
                 let statuses: Vec<i8> = status.iter().map(|it| it.code.number()).collect();
                 let StreamsGroup { current, belief, .. } = streams_group(*topology_epochs);
                 let (group_id, error, statuses) = (&*group_id, ErrorCode::None, &*statuses);
-                let seen =
+                let input =
                     Heartbeat { group_id, version, member_epoch, error, statuses, current, belief };
                 heartbeat.is_description_required =
-                    self.manager.heartbeat(&seen, &CoordinatorGroups(groups), env.random, env.now);
+                    self.manager.heartbeat(&input, &CoordinatorGroups(groups), env.random, env.now);
             }
             (Some(Intercepted::Join(join)), GroupResponse::JoinGroup(first))
                 if first.result == Err(ClassicGroupError::Rebalancing) =>
@@ -425,9 +425,9 @@ impl TopologyDriver {
             }
             (Some(Intercepted::DeleteGroups(mut first)), GroupResponse::DeleteGroups(second)) => {
                 // Both result lists are in the order of the request.
-                let mut repeated = second.drain(..).peekable();
+                let mut retried = second.drain(..).peekable();
                 for (group_id, result) in &mut first {
-                    if let Some((_, second)) = repeated.next_if(|(id, _)| id == group_id) {
+                    if let Some((_, second)) = retried.next_if(|(id, _)| id == group_id) {
                         *result = second;
                     }
                 }

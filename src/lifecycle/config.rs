@@ -161,12 +161,12 @@ impl LifecycleConfig {
                 return Err(LifecycleConfigError::Directory { directory });
             }
         }
-        let is_loadable = |SupportedFeature { name, levels }: &SupportedFeature| {
+        let is_valid_metadata_version = |SupportedFeature { name, levels }: &SupportedFeature| {
             &**name == METADATA_VERSION
                 && !levels.is_empty()
                 && [levels.start(), levels.end()].iter().all(|end| METADATA_VERSIONS.contains(end))
         };
-        if !features.iter().any(is_loadable) {
+        if !features.iter().any(is_valid_metadata_version) {
             return Err(LifecycleConfigError::MetadataVersion);
         }
         Ok(())

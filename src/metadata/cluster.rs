@@ -4,7 +4,7 @@ use super::delta::{Change, ChangedTopic, ImageChanges, ImageDelta, ImageError};
 use super::image::{MetadataImage, Partitions, TopicView};
 use super::names::TopicNames;
 #[cfg(not(feature = "cluster"))]
-use super::plain::{BrokerRegistration, PartitionRegistration};
+use super::minimal::{BrokerRegistration, PartitionRegistration};
 #[cfg(feature = "cluster")]
 use super::{BrokerRegistration, PartitionRegistration, queries::ClusterState};
 use crate::topic::{TopicId, TopicName};
@@ -306,9 +306,9 @@ mod tests {
     const ORDERS: TopicId = TopicId::from_u128(7);
     const USERS: TopicId = TopicId::from_u128(8);
 
-    fn delta(offset: i64, describe: impl FnOnce(&mut ImageDelta) -> &mut ImageDelta) -> ImageDelta {
+    fn delta(offset: i64, build: impl FnOnce(&mut ImageDelta) -> &mut ImageDelta) -> ImageDelta {
         let mut delta = ImageDelta::new(offset);
-        describe(&mut delta);
+        build(&mut delta);
         delta
     }
 
@@ -379,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn an_id_that_moves_to_another_name_counts_as_deleted_and_created() {
+    fn a_topic_id_reused_for_another_name_counts_as_deleted_and_created() {
         let mut image = image();
         let changes = image
             .apply(&delta(11, |d| d.delete_topic(ORDERS).create_topic(ORDERS, "users")))
@@ -390,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_added_and_replicas_moved_change_a_topic() {
+    fn a_new_partition_or_a_reassignment_reports_the_topic_as_changed() {
         let mut image = image();
         let changes = image.apply(&delta(11, |d| d.add_partition(ORDERS, 2, &[1]))).unwrap();
         assert_eq!(changes.changed(), [topic(ORDERS, "orders")]);
@@ -402,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn what_stays_the_same_is_no_change() {
+    fn a_delta_without_a_net_effect_reports_no_changes() {
         let mut image = image();
         let nothing = delta(11, |d| {
             d.set_replicas(ORDERS, 0, &[1, 2])
@@ -418,7 +418,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rack_changes_when_a_broker_registers_again_or_unregisters() {
+    fn a_rack_changes_when_a_broker_reregisters_or_unregisters() {
         let mut image = image();
         let changes = image
             .apply(&delta(11, |d| {
@@ -447,8 +447,8 @@ mod tests {
     }
 
     /// The error from applying a delta to [`image`].
-    fn rejection(describe: impl FnOnce(&mut ImageDelta) -> &mut ImageDelta) -> ImageError {
-        image().apply(&delta(11, describe)).unwrap_err()
+    fn apply_error(build: impl FnOnce(&mut ImageDelta) -> &mut ImageDelta) -> ImageError {
+        image().apply(&delta(11, build)).unwrap_err()
     }
 
     #[test]
@@ -462,36 +462,36 @@ mod tests {
     fn invalid_and_unknown_topics_are_rejected() {
         let name = TopicName::from("zero");
         assert_eq!(
-            rejection(|d| d.create_topic(TopicId::ZERO, "zero")),
+            apply_error(|d| d.create_topic(TopicId::ZERO, "zero")),
             ImageError::ZeroTopicId { name }
         );
         assert_eq!(
-            rejection(|d| d.create_topic(USERS, "")),
+            apply_error(|d| d.create_topic(USERS, "")),
             ImageError::EmptyTopicName { id: USERS }
         );
         let exists = ImageError::TopicExists { name: "orders".into(), id: USERS, existing: ORDERS };
-        assert_eq!(rejection(|d| d.create_topic(USERS, "orders")), exists);
+        assert_eq!(apply_error(|d| d.create_topic(USERS, "orders")), exists);
         let in_use = ImageError::TopicIdInUse {
             id: ORDERS,
             name: "users".into(),
             existing: "orders".into(),
         };
-        assert_eq!(rejection(|d| d.create_topic(ORDERS, "users")), in_use);
+        assert_eq!(apply_error(|d| d.create_topic(ORDERS, "users")), in_use);
         let unknown = ImageError::UnknownTopic { id: USERS };
-        assert_eq!(rejection(|d| d.delete_topic(USERS)), unknown);
-        assert_eq!(rejection(|d| d.add_partition(USERS, 0, &[])), unknown);
-        assert_eq!(rejection(|d| d.set_replicas(USERS, 0, &[])), unknown);
+        assert_eq!(apply_error(|d| d.delete_topic(USERS)), unknown);
+        assert_eq!(apply_error(|d| d.add_partition(USERS, 0, &[])), unknown);
+        assert_eq!(apply_error(|d| d.set_replicas(USERS, 0, &[])), unknown);
     }
 
     #[test]
     fn out_of_order_and_unknown_partitions_are_rejected() {
         let id = ORDERS;
         for partition in [i32::MIN, -1, 0, 1, 3, i32::MAX] {
-            let error = rejection(|d| d.add_partition(id, partition, &[1]));
+            let error = apply_error(|d| d.add_partition(id, partition, &[1]));
             assert_eq!(error, ImageError::NotNextPartition { id, partition, next: 2 });
         }
         for partition in [i32::MIN, -1, 2, i32::MAX] {
-            let error = rejection(|d| d.set_replicas(id, partition, &[1]));
+            let error = apply_error(|d| d.set_replicas(id, partition, &[1]));
             assert_eq!(error, ImageError::UnknownPartition { id, partition, count: 2 });
         }
     }
@@ -500,18 +500,18 @@ mod tests {
     fn invalid_and_unknown_brokers_are_rejected() {
         let id = ORDERS;
         let twice = ImageError::InvalidReplica { id, partition: 1, broker: 1 };
-        assert_eq!(rejection(|d| d.set_replicas(id, 1, &[1, 4, 1])), twice);
+        assert_eq!(apply_error(|d| d.set_replicas(id, 1, &[1, 4, 1])), twice);
         let negative = ImageError::InvalidReplica { id, partition: 2, broker: -4 };
-        assert_eq!(rejection(|d| d.add_partition(id, 2, &[1, -4])), negative);
+        assert_eq!(apply_error(|d| d.add_partition(id, 2, &[1, -4])), negative);
         assert_eq!(
-            rejection(|d| d.register_broker(-1, None)),
+            apply_error(|d| d.register_broker(-1, None)),
             ImageError::NegativeBrokerId { broker: -1 }
         );
-        assert_eq!(rejection(|d| d.unregister_broker(3)), ImageError::UnknownBroker { broker: 3 });
+        assert_eq!(apply_error(|d| d.unregister_broker(3)), ImageError::UnknownBroker { broker: 3 });
     }
 
     #[test]
-    fn a_delta_that_fails_late_changes_nothing() {
+    fn a_delta_whose_last_change_fails_leaves_the_image_unchanged() {
         let mut image = image();
         let bad = delta(11, |d| {
             d.delete_topic(ORDERS)
@@ -525,7 +525,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_and_images_are_readable() {
+    fn errors_display_topic_ids_and_an_image_debug_prints_its_counts() {
         let error = ImageError::TopicExists { name: "orders".into(), id: USERS, existing: ORDERS };
         assert_eq!(
             error.to_string(),

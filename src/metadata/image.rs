@@ -98,7 +98,7 @@ mod tests {
     use alloc::vec;
 
     #[test]
-    fn a_list_of_replica_lists_is_the_partitions_of_a_topic() {
+    fn a_vec_of_replica_lists_implements_partitions() {
         let partitions = vec![vec![1, 2], vec![3]];
         let topic = TopicView::new(TopicId::from_u128(7), "orders", &partitions);
         assert_eq!(topic.partition_count(), 2);

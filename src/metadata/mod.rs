@@ -44,9 +44,9 @@ lists the changes to this broker's replicas, to topics (for group coordinators),
 mod cluster;
 mod delta;
 mod image;
-mod names;
 #[cfg(not(feature = "cluster"))]
-mod plain;
+mod minimal;
+mod names;
 
 pub use cluster::ClusterImage;
 pub use delta::{ChangedTopic, ImageChanges, ImageDelta, ImageError};

@@ -62,7 +62,7 @@ impl<'a> ReplicaLists<'a> {
     }
 
     #[inline]
-    fn store(&self) -> StoredLists {
+    fn to_stored(&self) -> StoredLists {
         let [replicas, isr, others @ ..] = self.brokers();
         let inline_count = |list: &List<'_, i32>| {
             u8::try_from(list.len()).ok().filter(|_| list.len() <= MAX_INLINE)
@@ -217,7 +217,7 @@ impl PartitionRegistration {
             leader_epoch: 0,
             partition_epoch: 0,
             is_recovering: false,
-            lists: ReplicaLists { replicas: list, isr: list, ..ReplicaLists::default() }.store(),
+            lists: ReplicaLists { replicas: list, isr: list, ..ReplicaLists::default() }.to_stored(),
         }
     }
 
@@ -238,7 +238,7 @@ impl PartitionRegistration {
             leader_epoch: record.leader_epoch,
             partition_epoch: record.partition_epoch,
             is_recovering: is_recovering(record.leader_recovery_state)?,
-            lists: lists.store(),
+            lists: lists.to_stored(),
         })
     }
 
@@ -264,7 +264,7 @@ impl PartitionRegistration {
                 PartitionChangeRecord::NO_RECOVERY_CHANGE => self.is_recovering,
                 state => is_recovering(state)?,
             },
-            lists: lists.store(),
+            lists: lists.to_stored(),
         })
     }
 }

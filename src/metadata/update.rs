@@ -208,12 +208,12 @@ impl ImageUpdate {
     pub fn topics(&self) -> ImageChanges {
         let is_changed = |id: TopicId, indexes| {
             let (before, after) = (self.previous.topics.get(&id), self.image.topics.get(&id));
-            let has_other_replicas = |changed: ChangedPartition<'_>| {
+            let has_replica_change = |changed: ChangedPartition<'_>| {
                 changed.before.map(PartitionRegistration::replicas)
                     != changed.after.map(PartitionRegistration::replicas)
             };
             before.map(|topic| &topic.name) != after.map(|topic| &topic.name)
-                || diff_partitions(id, before, after, indexes).any(has_other_replicas)
+                || diff_partitions(id, before, after, indexes).any(has_replica_change)
         };
         let topics = self.dirty.topics.iter();
         let topics = topics.filter(|&(&id, indexes)| is_changed(id, indexes.as_ref()));
@@ -253,8 +253,8 @@ impl ImageUpdate {
             let (list, registration) = match (before.filter(is_local), after.filter(is_local)) {
                 (Some(before), None) => (&mut changes.deleted, before),
                 (_, Some(after)) if differs(PartitionRegistration::partition_epoch) => {
-                    let leads = after.leader() == Some(broker);
-                    (if leads { &mut changes.leaders } else { &mut changes.followers }, after)
+                    let is_leader = after.leader() == Some(broker);
+                    (if is_leader { &mut changes.leaders } else { &mut changes.followers }, after)
                 }
                 _ => continue,
             };

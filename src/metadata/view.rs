@@ -78,12 +78,12 @@ impl CoordinatorPartitions {
     pub fn get(&self, image: &ClusterImage, kind: CoordinatorType) -> Option<(TopicId, u32)> {
         let topic =
             image.topic_by_name(kind.topic()).filter(|topic| topic.partition_count() > 0)?;
-        let pinned = match kind {
+        let cached = match kind {
             CoordinatorType::Group => self.groups,
             CoordinatorType::Transaction => self.transactions,
         };
         let current = (topic.id(), topic.partition_count().unsigned_abs());
-        Some(pinned.filter(|&(id, _)| id == topic.id()).unwrap_or(current))
+        Some(cached.filter(|&(id, _)| id == topic.id()).unwrap_or(current))
     }
 }
 

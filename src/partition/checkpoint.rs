@@ -64,12 +64,12 @@ pub enum CheckpointError {
 
 /// Encodes the content of [`LEADER_EPOCH_FILE`].
 pub fn encode_leader_epochs(epochs: &LeaderEpochs) -> String {
-    let mut text = format!("0\n{}\n", epochs.entries().len());
+    let mut content = format!("0\n{}\n", epochs.entries().len());
     for entry in epochs.entries() {
         // Writing to a string cannot fail.
-        let _ = writeln!(text, "{} {}", entry.epoch, entry.start_offset);
+        let _ = writeln!(content, "{} {}", entry.epoch, entry.start_offset);
     }
-    text
+    content
 }
 
 /// Decodes [`LEADER_EPOCH_FILE`]. An entry that is out of order replaces the entries that conflict
@@ -78,9 +78,9 @@ pub fn encode_leader_epochs(epochs: &LeaderEpochs) -> String {
 /// # Errors
 ///
 /// The file is malformed, or has a negative epoch or offset.
-pub fn decode_leader_epochs(text: &str) -> Result<LeaderEpochs, CheckpointError> {
+pub fn decode_leader_epochs(content: &str) -> Result<LeaderEpochs, CheckpointError> {
     let mut epochs = LeaderEpochs::new();
-    decode_entries(text, "an epoch and an offset", |[epoch, offset]| {
+    decode_entries(content, "an epoch and an offset", |[epoch, offset]| {
         epochs.assign(epoch.parse().ok()?, offset.parse().ok()?).ok().map(drop)
     })?;
     Ok(epochs)
@@ -95,17 +95,17 @@ pub fn decode_leader_epochs(text: &str) -> Result<LeaderEpochs, CheckpointError>
 pub fn encode_offsets<'a>(
     offsets: impl IntoIterator<Item = (&'a str, i32, i64)>,
 ) -> Result<String, CheckpointError> {
-    let (mut text, mut count) = (String::new(), 0_usize);
+    let (mut content, mut count) = (String::new(), 0_usize);
     for (topic, partition, offset) in offsets {
         if topic.is_empty() || topic.contains(char::is_whitespace) {
             return Err(CheckpointError::InvalidTopicName(topic.to_string()));
         }
         // Writing to a string cannot fail.
-        let _ = writeln!(text, "{topic} {partition} {offset}");
+        let _ = writeln!(content, "{topic} {partition} {offset}");
         count += 1;
     }
-    text.insert_str(0, &format!("0\n{count}\n"));
-    Ok(text)
+    content.insert_str(0, &format!("0\n{count}\n"));
+    Ok(content)
 }
 
 /// Decodes [`HIGH_WATERMARK_FILE`]. If a partition has several entries, the last one wins.
@@ -113,9 +113,9 @@ pub fn encode_offsets<'a>(
 /// # Errors
 ///
 /// The file is malformed.
-pub fn decode_offsets(text: &str) -> Result<BTreeMap<TopicPartition, i64>, CheckpointError> {
+pub fn decode_offsets(content: &str) -> Result<BTreeMap<TopicPartition, i64>, CheckpointError> {
     let mut offsets = BTreeMap::new();
-    decode_entries(text, "a topic, a partition and an offset", |[topic, partition, offset]| {
+    decode_entries(content, "a topic, a partition and an offset", |[topic, partition, offset]| {
         let partition = TopicPartition::new(TopicName::from(topic), partition.parse().ok()?);
         offsets.insert(partition, offset.parse().ok()?);
         Some(())
@@ -134,8 +134,8 @@ pub fn encode_partition_metadata(topic_id: TopicId) -> String {
 /// # Errors
 ///
 /// The file is malformed, or its topic id is zero.
-pub fn decode_partition_metadata(text: &str) -> Result<TopicId, CheckpointError> {
-    let mut values = lines(text).map(|line| {
+pub fn decode_partition_metadata(content: &str) -> Result<TopicId, CheckpointError> {
+    let mut values = lines(content).map(|line| {
         let (_, value) = line.split_once(':')?;
         Some(value.strip_prefix(WHITESPACE)?.trim_start_matches(WHITESPACE))
     });
@@ -153,11 +153,11 @@ pub fn decode_partition_metadata(text: &str) -> Result<TopicId, CheckpointError>
 
 /// Reads a version, a count, and that many lines of `N` fields. Kafka: `CheckpointFile`.
 fn decode_entries<'a, const N: usize>(
-    text: &'a str,
+    content: &'a str,
     expected: &'static str,
     mut entry: impl FnMut([&'a str; N]) -> Option<()>,
 ) -> Result<(), CheckpointError> {
-    let mut lines = lines(text);
+    let mut lines = lines(content);
     let Some(version) = lines.next() else { return Ok(()) };
     match version.parse().map_err(|_| malformed(1, "a version"))? {
         0 => {}
@@ -188,11 +188,11 @@ fn fields<const N: usize>(line: &str) -> Option<[&str; N]> {
 }
 
 /// Splits lines as Java does: each ends with `\n`, `\r`, `\r\n` or the end of the input.
-fn lines(mut text: &str) -> impl Iterator<Item = &str> {
+fn lines(mut content: &str) -> impl Iterator<Item = &str> {
     iter::from_fn(move || {
-        let (line, rest) = text.split_at(text.find(['\n', '\r']).unwrap_or(text.len()));
-        let has_line = !text.is_empty();
-        text = rest.strip_prefix("\r\n").or_else(|| rest.get(1..)).unwrap_or_default();
+        let (line, rest) = content.split_at(content.find(['\n', '\r']).unwrap_or(content.len()));
+        let has_line = !content.is_empty();
+        content = rest.strip_prefix("\r\n").or_else(|| rest.get(1..)).unwrap_or_default();
         has_line.then_some(line)
     })
 }

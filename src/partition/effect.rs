@@ -101,11 +101,11 @@ impl Partition {
         effects: &mut EffectQueue,
         change: impl FnOnce(&mut LogState, &mut Changes) -> T,
     ) -> T {
-        let was_reported = self.pending_changes == Changes::default();
+        let had_no_changes = self.pending_changes == Changes::default();
         let high_watermark = self.log.high_watermark();
         let result = change(&mut self.log, &mut self.pending_changes);
         effects.is_checkpoint_due |= self.log.high_watermark() != high_watermark;
-        if was_reported && self.pending_changes != Changes::default() {
+        if had_no_changes && self.pending_changes != Changes::default() {
             effects.push(QueuedEffect::Changed(self.key));
         }
         result
@@ -141,7 +141,7 @@ impl ReplicaManager {
                 Some(Effect::DeleteRecordsResponse { request, key, error, low_watermark })
             }
             QueuedEffect::Fetch { leader_id } => {
-                self.cx.fetchers.take_wakeup(leader_id).then_some(Effect::Fetch { leader_id })
+                self.cx.fetchers.take_fetch_effect(leader_id).then_some(Effect::Fetch { leader_id })
             }
             QueuedEffect::ListOffsets { key, leader_epoch, target } => {
                 let partition =

@@ -82,7 +82,7 @@ impl<'a> FetchPartitions<'a> {
     /// watermark, but another leader may have lowered the follower's high watermark in between.
     pub fn has_readded(self) -> bool {
         let mut removed = self.removed().filter_map(|(id, _)| self.partitions.find(id));
-        removed.any(|it| it.is_ready() && self.fetcher.partition_keys.contains(&it.key))
+        removed.any(|it| it.is_ready_for_fetch() && self.fetcher.partition_keys.contains(&it.key))
     }
 
     fn positions(
@@ -90,7 +90,7 @@ impl<'a> FetchPartitions<'a> {
         keys: impl Iterator<Item = &'a PartitionKey>,
     ) -> impl Iterator<Item = FetchPosition<'a>> {
         let partitions = keys.filter_map(|key| self.partitions.get(*key));
-        partitions.filter(|partition| partition.is_ready()).map(|partition| FetchPosition {
+        partitions.filter(|partition| partition.is_ready_for_fetch()).map(|partition| FetchPosition {
             id: partition.id,
             topic: &partition.topic,
             fetch_offset: partition.log.end_offset(),
@@ -144,7 +144,7 @@ struct Fetcher {
     /// The changes that the last request carried.
     sent_delta: RequestDelta,
     is_in_flight: bool,
-    is_wakeup_queued: bool,
+    is_fetch_effect_queued: bool,
 }
 
 #[derive(Debug, Default)]
@@ -158,8 +158,8 @@ impl Fetcher {
         self.ready_count > 0 && !self.is_in_flight
     }
 
-    fn wake(&mut self, leader_id: i32, effects: &mut EffectQueue) {
-        if self.can_fetch() && !mem::replace(&mut self.is_wakeup_queued, true) {
+    fn queue_fetch_effect(&mut self, leader_id: i32, effects: &mut EffectQueue) {
+        if self.can_fetch() && !mem::replace(&mut self.is_fetch_effect_queued, true) {
             effects.push(QueuedEffect::Fetch { leader_id });
         }
     }
@@ -204,9 +204,9 @@ pub(super) struct Fetchers {
 impl Fetchers {
     /// Marks a fetcher's queued `Fetch` effect as polled. Returns whether the fetcher can still
     /// send a request.
-    pub(super) fn take_wakeup(&mut self, leader_id: i32) -> bool {
+    pub(super) fn take_fetch_effect(&mut self, leader_id: i32) -> bool {
         self.by_leader.get_mut(&leader_id).is_some_and(|fetcher| {
-            fetcher.is_wakeup_queued = false;
+            fetcher.is_fetch_effect_queued = false;
             fetcher.can_fetch()
         })
     }
@@ -246,7 +246,7 @@ impl Partition {
         fetcher.ready_count += usize::from(state == FetchState::Ready);
         follower.state = state;
         follower.is_request_current = false;
-        fetcher.wake(leader_id, &mut cx.effects);
+        fetcher.queue_fetch_effect(leader_id, &mut cx.effects);
         self.include_in_next_fetch(cx);
     }
 
@@ -283,7 +283,7 @@ impl Partition {
         self.leader_epoch == leader_epoch && self.has_fetch_state(FetchState::AwaitingHost)
     }
 
-    pub(super) fn is_ready(&self) -> bool {
+    pub(super) fn is_ready_for_fetch(&self) -> bool {
         self.has_fetch_state(FetchState::Ready)
     }
 
@@ -342,7 +342,7 @@ impl ReplicaManager {
         let partition_keys: Vec<_> =
             fetcher.iter().flat_map(|it| &it.partition_keys).copied().collect();
         for key in partition_keys {
-            if let Some(partition) = self.partitions.get_mut(key).filter(|it| it.is_ready()) {
+            if let Some(partition) = self.partitions.get_mut(key).filter(|it| it.is_ready_for_fetch()) {
                 partition.back_off(&mut self.cx, now);
             }
         }
@@ -367,7 +367,7 @@ impl ReplicaManager {
     fn end_request(&mut self, fetch: PendingFetch) {
         if let Some(fetcher) = self.cx.fetchers.by_leader.get_mut(&fetch.leader_id) {
             fetcher.is_in_flight = false;
-            fetcher.wake(fetch.leader_id, &mut self.cx.effects);
+            fetcher.queue_fetch_effect(fetch.leader_id, &mut self.cx.effects);
         }
     }
 }

@@ -340,9 +340,9 @@ impl ReplicaManager {
         end_offset: i64,
         now: Monotonic,
     ) -> Result<(), LogWriteError> {
-        let (key, continues_log) =
+        let (key, is_append) =
             (update.key, matches!(update.operation, LogOperation::Append { .. }));
-        let refused = update.append.take_if(|append| end_offset <= append.base_offset);
+        let not_appended = update.append.take_if(|append| end_offset <= append.base_offset);
         if let Some(append) = &mut update.append {
             append.end_offset = append.end_offset.min(end_offset);
             append.new_epochs.retain(|entry| entry.start_offset < end_offset);
@@ -351,10 +351,10 @@ impl ReplicaManager {
         let Some(partition) = self.partitions.get_mut(key) else { return Ok(()) };
         // Adopt the leader's log start offset anyway: deleting records may free space for the
         // retry.
-        if let Some(append) = refused.filter(|_| continues_log) {
+        if let Some(append) = not_appended.filter(|_| is_append) {
             partition.adopt_leader_offsets(&append.response, &mut self.cx);
         }
-        if partition.is_ready() {
+        if partition.is_ready_for_fetch() {
             partition.back_off(&mut self.cx, now);
         }
         Ok(())

@@ -125,8 +125,8 @@ impl LogState {
         match self.end_offset_for(diverging.epoch) {
             _ if diverging.offset == -1 => self.end_offset,
             None => diverging.offset.min(self.end_offset),
-            Some(own) if own.epoch == diverging.epoch => diverging.offset.min(own.offset),
-            Some(own) => own.offset,
+            Some(local) if local.epoch == diverging.epoch => diverging.offset.min(local.offset),
+            Some(local) => local.offset,
         }
     }
 

@@ -171,8 +171,8 @@ impl ReplicaManager {
     ) -> Result<FetchRead, PartitionError> {
         let partition =
             self.checked_partition(key, fetch.current_leader_epoch, fetch.rack.is_none())?;
-        let selects = self.cx.config.replica_selector == ReplicaSelector::RackAware;
-        let rack = fetch.rack.filter(|rack| selects && partition.is_leader() && !rack.is_empty());
+        let is_rack_aware = self.cx.config.replica_selector == ReplicaSelector::RackAware;
+        let rack = fetch.rack.filter(|rack| is_rack_aware && partition.is_leader() && !rack.is_empty());
         let preferred =
             rack.and_then(|rack| self.select_read_replica(rack, partition, fetch.fetch_offset));
         let data = if let Some(replica_id) = preferred {
@@ -263,7 +263,7 @@ impl ReplicaManager {
         let brokers = &self.cx.brokers;
         if brokers
             .find(self.cx.broker_id)
-            .is_some_and(|own| brokers.get(own).is_alive_in_rack(rack))
+            .is_some_and(|local| brokers.get(local).is_alive_in_rack(rack))
         {
             return None;
         }
@@ -331,9 +331,9 @@ impl Partition {
         // The high watermark may be waiting for a follower outside the ISR. Once that follower has
         // fallen behind, a fetch by any other follower advances the high watermark, so the
         // partition is not idle yet.
-        let is_committing = self.log.high_watermark() < self.log.end_offset()
+        let is_high_watermark_pending = self.log.high_watermark() < self.log.end_offset()
             && !leader.is_under_min_isr(self.min_insync_replicas);
-        Ok(self.fetch_read(data, !follower.is_in_isr || is_committing))
+        Ok(self.fetch_read(data, !follower.is_in_isr || is_high_watermark_pending))
     }
 
     #[inline]

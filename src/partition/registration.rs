@@ -173,7 +173,7 @@ impl Partition {
         // Deviation: Kafka keeps the followers' fetch offsets whenever this broker was already the
         // leader. If epochs were skipped, another broker may have led, and the followers may have
         // truncated.
-        let keeps_positions =
+        let keeps_fetch_offsets =
             self.is_leader() && registration.leader_epoch - 1 == self.leader_epoch;
         self.set_epochs(registration);
         if !self.is_leader() {
@@ -190,7 +190,7 @@ impl Partition {
             if is_new_epoch {
                 leader.epoch_start_offset = end_offset;
                 for follower in &mut leader.followers {
-                    follower.start_epoch(keeps_positions, end_offset, now);
+                    follower.start_epoch(keeps_fetch_offsets, end_offset, now);
                 }
                 // Start the epoch before its first record, so that followers can look up where the
                 // previous epoch ends.
@@ -238,14 +238,14 @@ impl Partition {
     /// Sets a leader's replicas. `replicas` must be sorted. Existing followers keep their state.
     fn set_replicas(&mut self, replicas: &[i32], cx: &mut Context) {
         let Role::Leader(leader) = &mut self.role else { return };
-        let own_id = cx.broker_id;
-        let ids = replicas.iter().copied().filter(|id| *id != own_id);
+        let local_id = cx.broker_id;
+        let ids = replicas.iter().copied().filter(|id| *id != local_id);
         if ids.clone().eq(leader.followers.iter().map(RemoteReplica::id)) {
             return;
         }
         let followers = ids.map(|id| {
-            let known = leader.follower_index(id).and_then(|index| leader.followers.get(index));
-            known.copied().unwrap_or_else(|| RemoteReplica::new(id, cx.brokers.intern(id)))
+            let existing = leader.follower_index(id).and_then(|index| leader.followers.get(index));
+            existing.copied().unwrap_or_else(|| RemoteReplica::new(id, cx.brokers.intern(id)))
         });
         leader.followers = followers.collect();
         self.track_changes(&mut cx.effects, |_, changes| changes.leadership = true);

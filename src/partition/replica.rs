@@ -82,12 +82,12 @@ impl RemoteReplica {
     /// `replica.lag.time.max.ms` to fetch.
     pub(super) fn start_epoch(
         &mut self,
-        keeps_position: bool,
+        keeps_fetch_offset: bool,
         leader_end_offset: i64,
         now: Monotonic,
     ) {
         let time = if self.is_in_isr { now } else { NEVER };
-        if keeps_position {
+        if keeps_fetch_offset {
             self.last_fetch_time = time;
             self.last_fetch_leader_end_offset = leader_end_offset;
             self.is_idle = false;

@@ -1,7 +1,7 @@
 //! Generates the types and codecs of the records from their schemas.
 
 /// Expands to its first argument, so that an optional argument can precede a default.
-macro_rules! first {
+macro_rules! first_argument {
     ($value:expr $(, $otherwise:expr)?) => {
         $value
     };
@@ -75,7 +75,7 @@ pub struct $name $(<$life>)? {
                 fn default() -> Self {
                     Self {
                         $($field: Default::default(),)*
-                        $($($tagged: first!($($default,)? Default::default()),)*)?
+                        $($($tagged: first_argument!($($default,)? Default::default()),)*)?
                     }
                 }
             }
@@ -91,7 +91,7 @@ pub struct $name $(<$life>)? {
                 #[inline]
                 fn decode(reader: &mut Reader<'a>, version: i16) -> Result<Self, FieldError> {
                     let mut record = Self::default();
-                    $(if first!($(version >= $since,)? true) {
+                    $(if first_argument!($(version >= $since,)? true) {
                         record.$field = Field::decode(reader, stringify!($field))?;
                     })*
                     for _ in 0..reader.uvarint(TAGGED_FIELDS)? {
@@ -115,7 +115,7 @@ pub struct $name $(<$life>)? {
                         $(if self.$field != default.$field {
                             require_version(version, $since, stringify!($field))?;
                         })?
-                        if first!($(version >= $since,)? true) {
+                        if first_argument!($(version >= $since,)? true) {
                             self.$field.encode(stringify!($field), out)?;
                         }
                     )*
@@ -204,4 +204,4 @@ pub struct $name $(<$life>)? {
     };
 }
 
-pub(super) use {elements, first, records};
+pub(super) use {elements, first_argument, records};

@@ -2,7 +2,7 @@
 
 use super::FieldError;
 use super::field::{Field, Secret};
-use super::macros::{elements, first, records};
+use super::macros::{elements, first_argument, records};
 use crate::codec::{
     Element, Encoding, List, Malformed, Reader, Text, TextTooLong, put_tagged_field_with,
     put_uvarint,
