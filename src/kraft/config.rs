@@ -96,7 +96,7 @@ pub struct ReplicaConfig {
 }
 
 impl ReplicaConfig {
-    /// Kafka's defaults for this replica.
+    /// Creates a config with Kafka's defaults.
     pub fn new(
         quorum: QuorumConfig,
         cluster_id: impl Into<Box<str>>,

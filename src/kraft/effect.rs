@@ -1,4 +1,5 @@
-//! The effects that the host executes for a replica.
+//! A replica's effects: the I/O and notifications that the host (the embedding application)
+//! executes for it.
 
 use crate::kraft::election_state::ElectionState;
 use crate::kraft::log::OffsetAndEpoch;

@@ -181,7 +181,7 @@ pub struct AddVoter<'a> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct RemoveVoter<'a> {
-    /// As in [`AddVoter`].
+    /// The cluster id of the request, as in [`AddVoter`].
     pub cluster_id: Option<&'a str>,
     /// The voter to remove.
     pub voter: ReplicaKey,
@@ -192,7 +192,7 @@ pub struct RemoveVoter<'a> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct UpdateVoter<'a> {
-    /// As in [`AddVoter`].
+    /// The cluster id of the request, as in [`AddVoter`].
     pub cluster_id: Option<&'a str>,
     /// The sender's current leader epoch; -1 if it knows none.
     pub leader_epoch: i32,
@@ -200,9 +200,9 @@ pub struct UpdateVoter<'a> {
     pub voter: ReplicaKey,
     /// The sender's endpoints.
     pub endpoints: Endpoints,
-    /// The lowest level that the sender supports.
+    /// The lowest level of `kraft.version` that the sender supports.
     pub min_version: i16,
-    /// The highest level that the sender supports.
+    /// The highest level of `kraft.version` that the sender supports.
     pub max_version: i16,
     /// The listener that received the request. The response has the leader's address at this
     /// listener.
@@ -407,7 +407,7 @@ pub enum Response {
 const VOTE: i16 = 52;
 
 impl Response {
-    /// The response to `ApiVersions` from a node that serves the APIs with these keys.
+    /// Builds the `ApiVersions` response of a node that serves the APIs in `api_keys`.
     ///
     /// Both brokers and controllers advertise levels of `kraft.version`. But only controllers serve
     /// `Vote`, so a node without that API is a broker.

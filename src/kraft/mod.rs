@@ -15,6 +15,8 @@
 //!
 //! | term | meaning |
 //! | --- | --- |
+//! | host | the application that embeds this crate, and does its disk and network I/O |
+//! | effect | an action that a replica asks the host to execute, such as a log append |
 //! | replica key | a node id and the id of the node's metadata directory: a node with a new disk is a different replica |
 //! | voter | a replica that votes, and counts towards the high watermark |
 //! | observer | any other replica that fetches |

@@ -25,7 +25,7 @@ use thiserror::Error;
 pub struct QuorumState {
     pub(super) config: QuorumConfig,
     pub(super) state: EpochState,
-    /// Counts transitions.
+    /// The number of transitions so far.
     pub(super) generation: u64,
 }
 
@@ -52,7 +52,7 @@ pub struct Started {
     pub persist: Persist,
 }
 
-/// A replica cannot start from the stored election state, or with this configuration.
+/// A replica cannot start from the stored election state, or with this config.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum StartError {
@@ -160,7 +160,7 @@ impl QuorumState {
         Ok(Started { quorum, persist })
     }
 
-    /// The state.
+    /// The current state.
     pub const fn state(&self) -> &EpochState {
         &self.state
     }
@@ -307,8 +307,8 @@ impl QuorumState {
     }
 
     /// Handles a truncation or a snapshot installation, which may have changed the voters. An
-    /// unattached observer that has become a voter gets an election timeout like any other voter.
-    /// That consumes one random number.
+    /// unattached observer that has become a voter gets a random election timeout like any other
+    /// voter, which consumes one random number.
     pub(super) fn on_log_change(
         &mut self,
         log: LogVoters<'_>,
@@ -616,7 +616,7 @@ fn initial_state(
     }
 }
 
-/// A follower that has not voted and knows no high watermark.
+/// Creates the state of a follower that has not voted and knows no high watermark.
 fn new_follower(
     config: &QuorumConfig,
     epoch: i32,

@@ -164,7 +164,8 @@ impl Follower {
 /// A replica that led this epoch and will neither lead nor vote in it again.
 ///
 /// The persisted state still names this replica as leader. When the election timeout expires, the
-/// replica moves on to the next epoch, so that no peer's response can tell it to follow itself.
+/// replica transitions to the next epoch, so that no peer's response names it as the current
+/// leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Resigned {
     pub(in crate::kraft) epoch: i32,
@@ -187,7 +188,7 @@ impl Resigned {
         &self.preferred_successors
     }
 
-    /// Milliseconds until the replica moves on to the next epoch.
+    /// Milliseconds until the replica transitions to the next epoch.
     pub fn remaining_election_ms(&self, now: Monotonic) -> i64 {
         self.election_timer.remaining_ms(now)
     }

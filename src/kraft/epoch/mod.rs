@@ -18,17 +18,17 @@ use crate::kraft::voters::{Endpoints, ReplicaKey};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ReplicaRole {
-    /// It has no leader to fetch from, and requests no votes.
+    /// The replica has no leader to fetch from, and requests no votes.
     Unattached,
-    /// It requests pre-votes from the voters (KIP-996).
+    /// The replica requests pre-votes from the voters (KIP-996).
     Prospective,
-    /// It has voted for itself in a new epoch, and asks the other voters for their votes.
+    /// The replica has voted for itself in a new epoch, and requests the other voters' votes.
     Candidate,
-    /// It fetches from the leader.
+    /// The replica fetches from the leader.
     Follower,
-    /// It is the leader.
+    /// The replica is the leader.
     Leader,
-    /// It has led this epoch, and will neither lead nor vote in it again.
+    /// The replica has led this epoch, and will neither lead nor vote in it again.
     Resigned,
 }
 

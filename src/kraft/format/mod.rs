@@ -33,7 +33,8 @@ pub enum InitialQuorum {
     Unspecified,
     /// `--standalone`: this controller is the only voter.
     Standalone,
-    /// `--initial-controllers`: the initial voters. Each must be formatted with the same list.
+    /// `--initial-controllers`: the initial voters. Each voter must be formatted with the same
+    /// list.
     Controllers(DynamicVoters),
     /// `--no-initial-controllers`: this node will fetch the voters from the leader.
     NoControllers,
@@ -178,7 +179,7 @@ impl FormatRequest<'_> {
         }
     }
 
-    /// This node as the only voter.
+    /// Returns the initial voters for `--standalone`: only this node.
     fn standalone(
         &self,
         random: &mut (impl Random + ?Sized),

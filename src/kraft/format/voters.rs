@@ -175,8 +175,8 @@ pub enum AddressError {
     },
 }
 
-/// A voter of a new quorum: `id@host:port:directory`, an IPv6 address in brackets. Kafka:
-/// `DynamicVoter`.
+/// An initial voter of a new quorum, parsed from `id@host:port:directory`. An IPv6 address is in
+/// brackets. Kafka: `DynamicVoter`.
 ///
 /// ```
 /// use kafka_coordination::kraft::format::DynamicVoter;

@@ -45,12 +45,13 @@ pub struct ReplicaDescription {
     pub replica_id: i32,
     /// Its directory id, if it has one; from version 2 on.
     pub directory_id: Option<DirectoryId>,
-    /// Its log end offset, as far as the leader knows; -1 if unknown.
+    /// The replica's log end offset, as far as the leader knows; -1 if unknown.
     pub log_end_offset: i64,
-    /// When it last fetched, in milliseconds since the Unix epoch; -1 if it never did. From version
-    /// 1 on.
+    /// The time of the replica's last fetch, in milliseconds since the Unix epoch; -1 if it never
+    /// fetched. From version 1 on.
     pub last_fetch_timestamp: i64,
-    /// The last time when it was caught up with the leader; -1 if it never was. From version 1 on.
+    /// The last time when the replica was caught up with the leader; -1 if it never was. From
+    /// version 1 on.
     pub last_caught_up_timestamp: i64,
 }
 

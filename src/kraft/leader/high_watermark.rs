@@ -35,7 +35,7 @@ pub(super) struct HighWatermark {
 }
 
 impl HighWatermark {
-    /// An unknown high watermark, in an epoch that starts at this offset.
+    /// Creates an unknown high watermark, for an epoch that starts at `epoch_start_offset`.
     pub(super) const fn new(epoch_start_offset: i64) -> Self {
         Self { epoch_start_offset, offset: None, scratch: Vec::new() }
     }

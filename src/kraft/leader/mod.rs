@@ -190,7 +190,7 @@ pub struct Leader {
 }
 
 impl Leader {
-    /// The leader that was just elected.
+    /// Creates the state of a leader that was just elected.
     ///
     /// # Errors
     /// - [`LeaderError::NoDirectoryId`]: the replica has no directory id.
@@ -206,7 +206,7 @@ impl Leader {
         let upgrade = if election.kraft_version.is_reconfiguration_supported() {
             Upgrade::NotNeeded
         } else {
-            // It cannot fail: the leader is a voter.
+            // The update cannot fail: the leader is a voter.
             let own = voters.update_voter_ignoring_directory_id(local.clone());
             Upgrade::Collecting(own.unwrap_or_else(|_| voters.clone()))
         };
@@ -343,15 +343,15 @@ impl Leader {
         voter.state.fetched(offset, leader_end, now);
         voter.has_fetched = true;
         self.restart_check_quorum(now);
-        // A voter that is not past the high watermark does not move it.
+        // A fetch offset at or below the high watermark cannot advance the high watermark.
         if self.high_watermark().is_some_and(|mark| offset <= mark) {
             return Ok(None);
         }
         Ok(self.advance_high_watermark())
     }
 
-    /// Records a `FetchSnapshot` or `UpdateRaftVoter` from a replica. For a voter this counts for
-    /// check-quorum. O(voters).
+    /// Records a `FetchSnapshot` or `UpdateRaftVoter` from a replica. For check-quorum, such a
+    /// request from a voter counts as a fetch. O(voters).
     ///
     /// # Errors
     /// - [`LeaderError::IsLeader`].
@@ -411,7 +411,7 @@ impl Leader {
     }
 
     /// Removes the observers whose session has expired, as Kafka does when it describes the quorum.
-    /// This crate does so when a new observer fetches.
+    /// This crate removes them when a new observer fetches.
     #[doc(hidden)]
     pub fn expire_observers(&mut self, now: Monotonic) {
         self.replicas.observers.expire(now);
@@ -533,12 +533,13 @@ impl Leader {
         self.upgrade = Upgrade::Requested(level);
     }
 
-    /// Makes the leader resign, on request or because it is no longer a voter.
+    /// Requests that the leader resigns, because the host asks for it or the leader is no longer a
+    /// voter.
     pub fn request_resignation(&mut self) {
         self.is_resign_requested = true;
     }
 
-    /// Whether the leader is to resign.
+    /// Whether a resignation has been requested.
     pub const fn is_resignation_requested(&self) -> bool {
         self.is_resign_requested
     }

@@ -8,7 +8,7 @@ use core::mem;
 
 /// The leader's state for one replica, voter or observer. Kafka: `LeaderState.ReplicaState`.
 ///
-/// Times are those of the leader's monotonic clock.
+/// All times are on the leader's monotonic clock.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ReplicaState {
     pub(super) key: ReplicaKey,

@@ -73,12 +73,12 @@ pub enum NextRead {
     /// Read the snapshot with this id, and pass its control records to
     /// [`ControlLog::load_snapshot`].
     Snapshot(OffsetAndEpoch),
-    /// The batches of the log that start at this offset.
+    /// Read the log's batches from this offset on.
     Log {
         /// The offset.
         from: i64,
     },
-    /// Everything is read.
+    /// Everything has been read.
     Nothing,
 }
 
@@ -155,7 +155,8 @@ impl ControlLog {
     ) -> Result<(), ControlLogError> {
         let count = i64::try_from(records.len()).unwrap_or(i64::MAX);
         let next_offset = self.check_position(base_offset, base_offset.checked_add(count))?;
-        // The offsets are zipped second, so that none is computed past the last record's.
+        // The offset range is the second iterator of `zip`, so that it is not advanced past the
+        // last record, where it could overflow.
         for (record, offset) in records.iter().zip(base_offset..) {
             self.apply(offset, record)?;
         }
@@ -173,7 +174,7 @@ impl ControlLog {
         Ok(())
     }
 
-    /// Reads a batch of the log.
+    /// Applies a batch that was read from the log, whether a control batch or a data batch.
     ///
     /// # Errors
     /// [`ControlLogError`]; nothing changes then.
@@ -382,7 +383,7 @@ impl ControlLog {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum EpochStartError {
-    /// It is not a voter.
+    /// The replica is not a voter.
     #[error("{key} leads, but is not a voter")]
     NotVoter {
         /// The replica.

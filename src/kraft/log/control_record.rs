@@ -87,9 +87,9 @@ pub enum ControlRecord {
     },
     /// A snapshot ends.
     SnapshotFooter,
-    /// This level of `kraft.version` is in effect from here on.
+    /// This level of `kraft.version` is in effect from this record on.
     KRaftVersion(KRaftVersion),
-    /// From here on these are the voters.
+    /// This voter set is in effect from this record on.
     Voters(VoterSet),
 }
 
@@ -202,10 +202,10 @@ impl<'a> ControlMessage<'a> {
         }
     }
 
-    /// The record, if it is valid.
+    /// Validates the message, and converts it to a [`ControlRecord`].
     ///
     /// # Errors
-    /// [`InvalidControlRecord`] if it can be read, but is invalid.
+    /// [`InvalidControlRecord`]: an unknown `kraft.version`, or an invalid voter set.
     pub fn to_record(&self) -> Result<ControlRecord, InvalidControlRecord> {
         Ok(match self {
             Self::LeaderChange(message) => {
@@ -228,7 +228,7 @@ impl<'a> ControlMessage<'a> {
     }
 }
 
-/// Why a control record that can be read is invalid.
+/// Why a decoded control record is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum InvalidControlRecord {

@@ -36,7 +36,7 @@ pub struct LogIndex {
     end_offset: i64,
     high_watermark: i64,
     epochs: LeaderEpochs,
-    /// Ascending.
+    /// The snapshot ids, in ascending order.
     snapshots: Vec<OffsetAndEpoch>,
 }
 

@@ -57,7 +57,7 @@ pub enum RecordError {
         /// The field name.
         field: &'static str,
     },
-    /// The message has no such version.
+    /// The message version is not supported.
     #[error("version {version} of the message")]
     Version {
         /// The version.
@@ -99,7 +99,7 @@ pub enum EncodeError {
         /// The count or size.
         length: usize,
     },
-    /// The message has no such version.
+    /// The message version is not supported.
     #[error("version {version} of the message")]
     Version {
         /// The version.
@@ -172,7 +172,7 @@ pub(super) fn read_string<'a>(
     Ok(reader.take(length, field)?)
 }
 
-/// The string that these bytes encode.
+/// Validates that the bytes of `field` are UTF-8, and returns them as a string.
 #[inline]
 pub(super) fn utf8<'a>(field: &'static str, bytes: &'a [u8]) -> Result<&'a str, RecordError> {
     core::str::from_utf8(bytes).map_err(|_| RecordError::NotUtf8 { field })
@@ -197,7 +197,7 @@ pub(super) fn put_string(string: &str, out: &mut Vec<u8>) -> Result<(), EncodeEr
     Ok(())
 }
 
-/// Rolls back what `write` has written if it fails.
+/// Calls `write`, and truncates `out` to its previous length if that call fails.
 pub(super) fn write_or_roll_back(
     out: &mut Vec<u8>,
     write: impl FnOnce(&mut Vec<u8>) -> Result<(), EncodeError>,

@@ -98,7 +98,7 @@ pub enum MetadataSnapshotError {
     /// There is no whole batch.
     #[error("a snapshot without a batch")]
     Empty,
-    /// It does not start with the header.
+    /// The first record is not a `SnapshotHeaderRecord`.
     #[error("a snapshot that does not start with its header")]
     NoHeader,
     /// A batch cannot be read.

@@ -75,7 +75,7 @@ impl<'a> VotersRecord<'a> {
         Ok(Self { version, count, voters })
     }
 
-    /// Written as 0 by Kafka, and ignored.
+    /// The record's version field, which Kafka writes as 0, and ignores.
     pub const fn version(&self) -> i16 {
         self.version
     }

@@ -16,9 +16,9 @@ use alloc::vec::Vec;
 impl Replica {
     /// Handles a `Vote`.
     ///
-    /// The replica moves on to the request's epoch even if it does not grant the vote. It does so
-    /// for a pre-vote too, and for a request that is addressed to another directory id. A granted
-    /// vote is durable before the response is sent.
+    /// The replica transitions to the request's epoch, if that is higher, even if it does not grant
+    /// the vote. It does so for a pre-vote too, and for a request that is addressed to another
+    /// directory id. A granted vote is durable before the response is sent.
     pub fn handle_vote(
         &mut self,
         id: RequestId,
@@ -138,7 +138,8 @@ impl Replica {
         self.count_votes(context)
     }
 
-    /// Requests binding votes. The replica skips to this step if a peer does not support pre-votes.
+    /// Transitions to candidate, which requests binding votes. The pre-vote round is cut short by
+    /// this transition if a peer does not support pre-votes.
     pub(super) fn become_candidate(&mut self, context: &mut Context<'_>) -> Result<(), Fatal> {
         let latest = LogVoters::from(&self.control);
         let entered = self.quorum.become_candidate(latest, &mut context.random, context.now)?;
@@ -177,7 +178,7 @@ impl Replica {
         wait_ms
     }
 
-    /// Counts the response of a voter.
+    /// Records a voter's `Vote` response, and counts the votes.
     pub(super) fn handle_vote_response(
         &mut self,
         voter: i32,

@@ -85,7 +85,8 @@ impl Replica {
     /// code if the request is rejected, for example because it names this replica as leader or
     /// contradicts the known leader.
     ///
-    /// `Deviation:` Kafka terminates in these two cases.
+    /// `Deviation:` Kafka terminates on a request that names the receiver as leader, or that
+    /// contradicts the known leader.
     fn handle_leader_request(
         &mut self,
         leader_id: i32,
@@ -218,7 +219,8 @@ impl Replica {
         Ok(wait_ms.min(remaining))
     }
 
-    /// Sends the leader this voter's endpoints and versions, if the leader does not know them.
+    /// Sends `UpdateRaftVoter` if the leader does not have this voter's current endpoints and
+    /// versions, and fetches otherwise. Returns the milliseconds until the next poll.
     fn update_voter(&mut self, context: &mut Context<'_>) -> i64 {
         let EpochState::Follower(follower) = self.quorum.state() else { return i64::MAX };
         let local = self.config.quorum.local_node();
@@ -268,7 +270,7 @@ impl Replica {
     /// Sends a voter change request to the leader. Sending it restarts the update-voter timer,
     /// which delays the next request.
     fn send_voter_change(&mut self, request: Request, context: &mut Context<'_>) -> i64 {
-        // If the leader has no known address for this listener, discover it by a bootstrap server.
+        // If the leader has no known address for this listener, ask a bootstrap server for it.
         let Some(leader) = self.leader_node() else { return self.fetch_from_bootstrap(context) };
         let sent = self.send(leader, request, context);
         if sent.correlation.is_none() {
@@ -344,8 +346,9 @@ impl Replica {
         ReplicaKey::new(quorum.local_id.unwrap_or(-1), quorum.local_directory_id)
     }
 
-    /// Whether the next fetch may report the log end offset: a replica that may vote acknowledges
-    /// only durable records.
+    /// Whether a fetch, which reports the log end offset to the leader, may be sent. No truncation
+    /// or snapshot installation may be in progress, and a replica that may vote must have flushed
+    /// its log.
     fn may_report_log_end(&self) -> bool {
         self.log_change.is_none()
             && (!self.must_flush_fetched_records() || self.flushed_offset >= self.log.end_offset())
@@ -355,7 +358,7 @@ impl Replica {
         self.config.can_become_voter || !self.is_observer()
     }
 
-    /// Handles the leader's fetch response. Returns whether the next request may follow at once.
+    /// Handles the leader's fetch response. Returns whether the connection is ready or backs off.
     pub(super) fn handle_fetch_response(
         &mut self,
         fetched: FetchedRecords<Vec<LogBatch>>,

@@ -29,7 +29,9 @@ type FetchResponseBody = FetchedRecords<Option<ReadRecords>>;
 pub(super) struct RejectedFetches {
     /// The leader's own epoch.
     epoch: i32,
+    /// The time of the first rejection in the series.
     since: Monotonic,
+    /// The time of the latest rejection.
     latest: Monotonic,
 }
 
@@ -221,8 +223,8 @@ impl Replica {
     }
 
     /// Starts an election in a fetcher's epoch, once fetches from later epochs have been rejected
-    /// for a whole fetch timeout. By then an ordinary election would be over. Epochs never
-    /// decrease, so this is the only way to serve that fetcher.
+    /// for a whole fetch timeout. By then an ordinary election would be over. The fetcher's epoch
+    /// never decreases, so this is the only way to serve that fetcher.
     ///
     /// `Deviation:` Kafka's leader only rejects the fetch, and adopts later epochs only from `Vote`
     /// requests. But a voter that is unaware of its removal may send `Vote` only to replicas other
@@ -338,8 +340,8 @@ impl Replica {
         Ok(change_wait.min(append_wait).min(begin_wait).min(check_wait))
     }
 
-    /// Sends `BeginQuorumEpoch` to the voters that do not fetch. Returns the milliseconds until it
-    /// is due again.
+    /// Sends `BeginQuorumEpoch` to the voters that have not fetched recently. Returns the
+    /// milliseconds until the next request is due.
     fn begin_quorum_epoch(&mut self, context: &Context<'_>) -> i64 {
         let now = context.now;
         if self.quorum.is_only_voter(self.latest_voters()) {
@@ -384,7 +386,8 @@ impl Replica {
     fn resign_leadership(&mut self, context: &mut Context<'_>) -> Result<(), Fatal> {
         let EpochState::Leader(leader) = self.quorum.state() else { return Ok(()) };
         let successors = leader.preferred_successors();
-        // Fail the fetches while this replica still leads: the epoch has no other leader.
+        // Fail the fetches before the transition, while this replica is still the leader: the epoch
+        // has no other leader.
         self.fail_delayed_fetches(ErrorCode::NotLeaderOrFollower);
         let latest = LogVoters::from(&self.control);
         let (random, now) = (&mut context.random, context.now);

@@ -158,8 +158,8 @@ impl Replica {
     }
 
     /// The outstanding effects, whose completion the host still [has to report](ReplicaEffect).
-    /// They show why a replica makes no progress: for example, nothing more is delivered until the
-    /// state machine has applied the last delivery.
+    /// They show why a replica makes no progress: for example, no further records are delivered
+    /// until the state machine has applied the last `Deliver` effect.
     ///
     /// `Send` effects are not included, since a request without a response times out.
     pub fn waits_for(&self) -> impl Iterator<Item = ReplicaEffect> {
@@ -268,7 +268,7 @@ impl Replica {
     }
 
     /// Shuts the replica down within `timeout_ms` milliseconds: a leader resigns, and a voter waits
-    /// until it knows another leader. [`ReplicaEffect::ShutdownCompleted`] reports the end.
+    /// until it knows another leader. [`ReplicaEffect::ShutdownCompleted`] reports the completion.
     pub fn shut_down(&mut self, timeout_ms: u32, now: Monotonic) {
         if self.shutdown.is_none() {
             let deadline = now.saturating_add(timeout_ms.into());
@@ -287,7 +287,8 @@ impl Replica {
         let is_over = is_completed || !has_time || needs_no_handover;
         if is_over && !is_completed {
             self.shutdown = Some(Shutdown { deadline, is_completed: true });
-            // The only voter does not resign first.
+            // A leader that is the only voter shuts down without resigning, so it may still have
+            // delayed fetches and a voter change in progress.
             self.fail_delayed_fetches(ErrorCode::BrokerNotAvailable);
             self.abort_voter_change(context.now);
             self.push_effect(ReplicaEffect::ShutdownCompleted { is_graceful: has_time });

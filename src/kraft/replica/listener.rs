@@ -38,7 +38,8 @@ impl ListenerContext {
 }
 
 impl Replica {
-    /// Reports that the state machine has applied the last delivery, and needs `next_offset` next.
+    /// Reports that the state machine has applied the last `Deliver` or `LoadSnapshot` effect.
+    /// `next_offset` is the first offset that it has not applied.
     pub fn applied(&mut self, next_offset: i64, random: &mut dyn Random, now: Monotonic) {
         self.run(now, random, |replica, _| {
             let listener = &mut replica.listener;

@@ -1,4 +1,4 @@
-//! The replica: it takes part in elections, replicates the log, and knows what is committed.
+//! The replica: it takes part in elections, replicates the log, and tracks the high watermark.
 
 // Rustdoc shows the methods of `Replica` in this order, which is the order in which a host needs
 // them.

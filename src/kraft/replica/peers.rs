@@ -153,7 +153,7 @@ impl Connections {
         }
     }
 
-    /// Whether this response is expected from the node.
+    /// Whether the request with this correlation id is still in flight.
     fn is_expected(&self, correlation: Correlation) -> bool {
         matches!(self.states.get(&correlation.node), Some(ConnectionState::InFlight { id, .. }) if *id == correlation.id)
     }
@@ -290,7 +290,7 @@ impl Replica {
         Ok(Connection::Free)
     }
 
-    /// The API-specific fields of a successful response.
+    /// Applies a response's epoch and leader. Returns its API-specific fields if it has no error.
     fn check_body<T>(
         &mut self,
         response: Answer<T>,
@@ -300,7 +300,8 @@ impl Replica {
         if error.is_none() { Ok(body) } else { Err(EarlyExit::Handled(Connection::BackOff)) }
     }
 
-    /// The data of the metadata partition. The caller still has to check its error.
+    /// Applies a response's epoch and leader, and returns the data of the metadata partition. The
+    /// caller still has to check the partition's error code.
     fn check_partition<T>(
         &mut self,
         response: Answer<T>,
@@ -413,7 +414,7 @@ impl Replica {
         Some(Node::at(state.leader_id()?, endpoint))
     }
 
-    /// The error of a request that is for another cluster or partition.
+    /// Returns the error code for a request that is for another cluster or partition.
     pub(super) fn check_header(&self, header: &RequestHeader<'_>) -> Option<ErrorCode> {
         if header.cluster_id.is_some_and(|cluster_id| cluster_id != &*self.config.cluster_id) {
             return Some(ErrorCode::InconsistentClusterId);
@@ -421,7 +422,7 @@ impl Replica {
         (!header.is_metadata_partition).then_some(ErrorCode::InvalidRequest)
     }
 
-    /// The error for a sender with an old epoch or an invalid id.
+    /// Returns the error code for a sender with an old epoch or a negative id.
     pub(super) fn check_sender(&self, id: i32, epoch: i32) -> Option<ErrorCode> {
         if epoch < self.quorum.epoch() {
             return Some(ErrorCode::FencedLeaderEpoch);
@@ -429,7 +430,8 @@ impl Replica {
         (id < 0).then_some(ErrorCode::InvalidRequest)
     }
 
-    /// The error of a request to the leader of an epoch, if this replica is not that leader.
+    /// Returns the error code for a request to the leader of `epoch`, if this replica is not that
+    /// leader or is shutting down.
     pub(super) fn check_is_leader(&self, epoch: i32) -> Option<ErrorCode> {
         let current = self.quorum.epoch();
         if epoch < current {
@@ -452,7 +454,8 @@ impl Replica {
             && voter.directory_id.is_none_or(|meant| meant == directory_id)
     }
 
-    /// The response to a request about the metadata partition, with the leader as it is known now.
+    /// Builds the response to a request about the metadata partition, with the current leader and
+    /// epoch.
     pub(super) fn response<T>(
         &self,
         header: &RequestHeader<'_>,

@@ -15,7 +15,7 @@ use crate::time::Monotonic;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-/// A snapshot that is being received.
+/// A snapshot that is being downloaded from the leader.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Download {
     pub(super) snapshot: OffsetAndEpoch,
@@ -83,7 +83,7 @@ impl Replica {
         Ok(ReadSnapshot { snapshot, position: request.position, length })
     }
 
-    /// Begins to receive a snapshot, unless it exists already.
+    /// Starts the download of a snapshot, unless that snapshot exists locally.
     pub(super) fn open_download(&mut self, snapshot: OffsetAndEpoch) {
         self.drop_download();
         if !self.log.snapshots().contains(&snapshot) {
@@ -122,8 +122,8 @@ impl Replica {
         Connection::Free
     }
 
-    /// Appends a chunk to the snapshot that is being received. Returns whether it is the expected
-    /// next chunk. Kafka terminates on an unexpected chunk.
+    /// Appends a chunk to the snapshot that is being downloaded. Returns `false`, and ignores the
+    /// chunk, unless it is the expected next chunk. Kafka terminates on an unexpected chunk.
     fn append_chunk(
         &mut self,
         snapshot: OffsetAndEpoch,

@@ -183,7 +183,7 @@ impl Replica {
         self.next_poll = Some(now);
     }
 
-    /// Calls `handler` with the voter changes, if this replica leads.
+    /// Calls `handler` with the `ChangeHandler`, if this replica is the leader.
     fn with_changes<T>(
         &mut self,
         now: Monotonic,
@@ -216,8 +216,8 @@ impl Replica {
         deadline.flatten().map_or(i64::MAX, |deadline| deadline.millis_since(now))
     }
 
-    /// Notifies the voter changes of a new high watermark. A leader that is no longer a voter must
-    /// resign.
+    /// Notifies the `ChangeHandler` of a new high watermark. A leader that is no longer a voter
+    /// must resign.
     pub(super) fn on_high_watermark_for_changes(&mut self, now: Monotonic) {
         let resigns = self.with_changes(now, |changes, leader, log, sink| {
             changes.high_watermark_moved(leader, log, sink);
@@ -263,7 +263,7 @@ impl Replica {
         connection.unwrap_or(Connection::Free)
     }
 
-    /// Fails the request of the current change, since the leader shuts down.
+    /// Fails the voter change in progress, because the leader shuts down.
     pub(super) fn abort_voter_change(&mut self, now: Monotonic) {
         self.with_changes(now, |changes, leader, _, sink| changes.close(leader, sink));
     }

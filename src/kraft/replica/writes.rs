@@ -68,8 +68,8 @@ struct OpenBatch {
 /// The batches that a leader has yet to write in its epoch. Kafka: `BatchAccumulator`.
 ///
 /// The records of one append go into one batch. Prepared records are not written until they are
-/// scheduled, and they hold back all later records. The number of waiting batches and the size of
-/// each batch are bounded.
+/// scheduled, and they hold back all later records. Data appends are limited by the number of
+/// waiting batches and by the batch size; control batches are not.
 #[derive(Clone, Debug)]
 pub(super) struct Accumulator {
     epoch: i32,
@@ -218,7 +218,7 @@ impl Accumulator {
         self.linger_timer.map_or(i64::MAX, |timer| timer.remaining_ms(now))
     }
 
-    /// The batches to write now, in order.
+    /// Removes and returns the batches that may be written now, in order.
     fn drain(&mut self) -> Vec<LogBatch> {
         self.complete_batch();
         let held = self.completed.iter().position(|batch| !self.is_writable(batch));
@@ -298,7 +298,7 @@ impl Replica {
     }
 
     /// Records an appended batch: its control records, and the new log end offset. Returns whether
-    /// it is valid.
+    /// the batch is valid.
     pub(super) fn index_batch(&mut self, batch: &LogBatch) -> bool {
         let recorded = match &batch.content {
             BatchContent::Control(records)
@@ -347,8 +347,8 @@ impl Replica {
         });
     }
 
-    /// Makes the host truncate or replace the log. Until that is done, the log end offset and the
-    /// voters are unknown.
+    /// Queues a `Truncate` or `InstallSnapshot` effect. Until the host reports its completion, the
+    /// log end offset and the voters are unknown.
     pub(super) fn start_log_change(&mut self, effect: ReplicaEffect) {
         self.log_change = Some(effect.clone());
         self.push_effect(effect);

@@ -15,13 +15,13 @@ use crate::kraft::voters::{
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct Receiver<'a> {
-    /// Its cluster id.
+    /// The receiver's cluster id.
     pub cluster_id: &'a str,
     /// The first of `controller.listener.names`: the listener by which replicas reach each other.
     pub default_listener: &'a ListenerName,
-    /// Its epoch.
+    /// The receiver's epoch.
     pub epoch: i32,
-    /// Whether it leads.
+    /// Whether the receiver is the leader.
     pub role: ReceiverRole,
 }
 
@@ -29,11 +29,11 @@ pub struct Receiver<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "released as exhaustive")]
 pub enum ReceiverRole {
-    /// It leads.
+    /// The replica is the leader.
     Leader,
-    /// It leads, and is about to shut down.
+    /// The replica is the leader, and is about to shut down.
     LeaderShuttingDown,
-    /// It does not lead.
+    /// The replica is not the leader.
     Other,
 }
 
@@ -162,7 +162,8 @@ pub enum PendingChange {
 }
 
 impl Situation<'_> {
-    /// The high watermark, if no change is in progress.
+    /// Checks that no change is in progress and that the high watermark is known, and returns the
+    /// high watermark.
     fn check_idle(&self) -> Result<i64, ChangeError> {
         if self.pending == PendingChange::Yes {
             return Err(ChangeError::ChangePending);
@@ -277,9 +278,10 @@ pub fn check_update<'a>(
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "released as exhaustive")]
 pub enum UpdatedVoters {
-    /// Append it to the log.
+    /// Append the voter set to the log.
     Write(VoterSet),
-    /// Keep it in the leader's memory: at level 0 of `kraft.version` the log has no voters.
+    /// Keep the voter set in the leader's memory: at level 0 of `kraft.version` the log has no
+    /// voters.
     Keep {
         /// The leader's current volatile voters.
         expected: VoterSet,
@@ -333,7 +335,7 @@ fn check_level(
     supports.ok_or(ChangeError::LevelUnsupported { id, level, supported })
 }
 
-/// Whether an upgrade is executed.
+/// Whether a `kraft.version` upgrade is applied or only validated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "released as exhaustive")]
 pub enum UpgradeMode {
@@ -347,7 +349,7 @@ pub enum UpgradeMode {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "released as exhaustive")]
 pub enum UpgradeDecision {
-    /// Nothing: the level is in effect, or requested already.
+    /// No action: the level is in effect, or was requested already.
     Nothing,
     /// Write the level and, if they differ from the static voters, the voters.
     Write {

@@ -29,7 +29,7 @@ pub enum ChangeError {
     /// The leader is about to shut down.
     #[error("the leader is shutting down")]
     ShuttingDown,
-    /// The sender knows an older epoch.
+    /// The sender's epoch is below the replica's epoch.
     #[error("the epoch is {epoch}, later than {received}")]
     StaleEpoch {
         /// The replica's epoch.
@@ -37,7 +37,7 @@ pub enum ChangeError {
         /// The sender's epoch.
         received: i32,
     },
-    /// The sender knows a newer epoch.
+    /// The sender's epoch is above the replica's epoch.
     #[error("the epoch is {epoch}, earlier than {received}")]
     FutureEpoch {
         /// The replica's epoch.
@@ -51,7 +51,7 @@ pub enum ChangeError {
         /// The key.
         voter: ReplicaKey,
     },
-    /// The levels are not a valid range.
+    /// The request's levels of `kraft.version` are not a valid range.
     #[error("levels {min} to {max} of kraft.version are no range")]
     InvalidVersions {
         /// The lowest level.
@@ -124,7 +124,7 @@ pub enum ChangeError {
         id: i32,
         /// The level.
         level: KRaftVersion,
-        /// The levels that it supports; `None` if its response has none.
+        /// The levels in the voter's `ApiVersions` response; `None` if it has none.
         supported: Option<SupportedVersions>,
     },
     /// The levels in the voter's `ApiVersions` response differ from the levels in its
@@ -135,7 +135,7 @@ pub enum ChangeError {
         id: i32,
         /// The levels in the `UpdateRaftVoter` request.
         claimed: SupportedVersions,
-        /// The levels that it supports; `None` if its response has none.
+        /// The levels in the `ApiVersions` response; `None` if it has none.
         supported: Option<SupportedVersions>,
     },
     /// The new voter is too far behind the leader.
@@ -166,7 +166,7 @@ pub enum ChangeError {
 }
 
 impl ChangeError {
-    /// The code that Kafka returns.
+    /// The error code that Kafka returns.
     pub const fn code(&self) -> ErrorCode {
         match self {
             Self::InconsistentClusterId { .. } => ErrorCode::InconsistentClusterId,
@@ -223,7 +223,7 @@ pub enum UpgradeError {
     /// An upgrade to another level was accepted in this epoch.
     #[error("an upgrade to level {} of kraft.version is in progress", .requested.level())]
     OtherLevelRequested {
-        /// That level.
+        /// The level of the accepted upgrade.
         requested: KRaftVersion,
     },
     /// `kraft.version` cannot be downgraded.

@@ -1,5 +1,5 @@
-//! Adding, removing and updating voters (KIP-853), for a host that has a log and elections of its
-//! own.
+//! Adding, removing and updating voters (KIP-853), for a host (the embedding application) that
+//! implements the log and elections itself.
 //!
 //! A [`Replica`](crate::kraft::Replica) handles voter changes itself. If you do not use `Replica`,
 //! start at [`VoterChanges`]: it handles the requests that a leader receives, one change at a time.
@@ -35,12 +35,12 @@ use crate::kraft::voters::{Endpoint, Endpoints, ListenerName};
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct CurrentLeader {
-    /// Its id; -1 if no leader is known.
+    /// The leader's id; -1 if no leader is known.
     pub id: i32,
-    /// Its epoch.
+    /// The leader epoch.
     pub epoch: i32,
-    /// Its address at the listener that received the request; `None` if it does not have that
-    /// listener.
+    /// The leader's address at the listener that received the request; `None` if the leader does
+    /// not have that listener.
     pub endpoint: Option<Endpoint>,
 }
 

@@ -94,9 +94,11 @@ enum ProbedChange {
 /// this record in two voters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum LastVotersRecord {
+    /// This leader has written no voters record, or its last one is committed.
     Nothing,
-    /// It is queued, and its offset is not known yet.
+    /// The record is queued, and its offset is not known yet.
     Queued,
+    /// The record has this offset, and is not committed yet.
     At(i64),
 }
 
@@ -192,8 +194,8 @@ impl ChangeHandler {
         }
     }
 
-    /// Updates the entry of a voter that claims to support these levels. Unless [`check_update`]
-    /// rejects it, the voter is probed at its new endpoint.
+    /// Updates the entry of a voter that claims to support `supported_versions`. Unless
+    /// [`check_update`] rejects the update, the voter is probed at its new endpoint.
     pub(in crate::kraft) fn update(
         &mut self,
         request: RequestId,
@@ -264,7 +266,7 @@ impl ChangeHandler {
         }
     }
 
-    /// The change that waits for a voter's response, if there is one.
+    /// Returns the change that waits for a voter's `ApiVersions` response, unless it has timed out.
     fn pending_probe(
         &mut self,
         leader: &Leader,
@@ -278,7 +280,8 @@ impl ChangeHandler {
         }
     }
 
-    /// Writes the change or, for an update at level 0 of `kraft.version`, completes it.
+    /// Continues a change after a successful probe: writes the new voter set or, for an update at
+    /// level 0 of `kraft.version`, updates the volatile voters and completes the change.
     fn resume(
         &mut self,
         probed: ProbedChange,

@@ -1,4 +1,5 @@
-//! Changes of voters for a host that has a log and elections of its own.
+//! Voter changes without a `Replica`, for a host (the embedding application) that implements the
+//! log and elections itself.
 
 use super::CurrentLeader;
 use super::decision::{
@@ -29,8 +30,8 @@ pub struct ChangeConfig {
 }
 
 impl ChangeConfig {
-    /// Kafka's defaults, for the cluster with this id whose replicas reach each other by this
-    /// listener: the first of `controller.listener.names`.
+    /// Creates a config with Kafka's defaults. `default_listener` is the listener by which replicas
+    /// reach each other: the first of `controller.listener.names`.
     pub fn new(cluster_id: impl Into<Box<str>>, default_listener: ListenerName) -> Self {
         Self {
             cluster_id: cluster_id.into(),
@@ -143,7 +144,7 @@ struct EffectQueue {
     next_id: u64,
     probe: Option<ProbeId>,
     append: Option<AppendId>,
-    /// The counters of [`VoterChanges::stats`], without its gauge.
+    /// The counters of [`VoterChanges::stats`]. `is_pending` is not maintained here.
     counters: ChangeStats,
 }
 
@@ -193,7 +194,7 @@ impl EffectSink for EffectQueue {
     }
 }
 
-/// The changes of voters in one leader's epoch. Kafka: `AddVoterHandler`, `RemoveVoterHandler`,
+/// The voter changes in one leader's epoch. Kafka: `AddVoterHandler`, `RemoveVoterHandler`,
 /// `UpdateVoterHandler`, `ChangeVoterHandlerState`.
 ///
 /// A [`Replica`](crate::kraft::Replica) changes its voters itself. This type is for a host that has
@@ -431,7 +432,7 @@ impl VoterChanges {
     }
 
     /// Reports that the high watermark has moved. Call this before completing the delayed fetches
-    /// that wait for it.
+    /// that wait for a new high watermark.
     ///
     /// `Deviation:` a leader that is not among the committed voters must resign. Kafka's leader
     /// resigns only if its removal is committed before the request times out. After a later commit

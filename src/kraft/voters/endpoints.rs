@@ -52,7 +52,7 @@ pub struct Endpoints {
 }
 
 impl Endpoints {
-    /// No endpoint.
+    /// Creates an empty set of endpoints.
     pub fn empty() -> Self {
         Self::default()
     }
@@ -253,12 +253,12 @@ impl From<&str> for ListenerName {
 pub struct Host(Arc<str>);
 
 impl Host {
-    /// The host with this string.
+    /// Creates a host from a name or an address.
     pub fn new(text: impl Into<Arc<str>>) -> Self {
         Self(text.into())
     }
 
-    /// The string.
+    /// The host as a string.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -269,7 +269,8 @@ impl Host {
             if letter.is_ascii() {
                 return letter.to_ascii_lowercase();
             }
-            // Java maps one character at a time, so one that expands to several is unchanged.
+            // Java converts case one character at a time, so a character that would expand to
+            // several stays unchanged.
             let upper = single_char(letter.to_uppercase()).unwrap_or(letter);
             single_char(upper.to_lowercase()).unwrap_or(upper)
         })
@@ -291,7 +292,7 @@ impl Eq for Host {}
 impl Hash for Host {
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.case_folded().for_each(|letter| letter.hash(state));
-        // The terminator that `str` hashes too.
+        // The `Hash` impl of `str` writes this terminator too.
         state.write_u8(0xff);
     }
 }

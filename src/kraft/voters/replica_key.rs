@@ -65,7 +65,7 @@ impl ReplicaKey {
     }
 }
 
-/// By id, then by directory id; none counts as zero.
+/// Orders by node id, then by directory id. A missing directory id counts as zero.
 impl Ord for ReplicaKey {
     fn cmp(&self, other: &Self) -> Ordering {
         let directories = || compare_ids(self.directory_bits(), other.directory_bits());
@@ -122,7 +122,7 @@ impl DirectoryId {
         Self::from_u128(u128::from_be_bytes(bytes))
     }
 
-    /// The id with this UUID; `None` if it is the nil one.
+    /// The id with this UUID; `None` for the nil UUID.
     pub const fn from_uuid(uuid: Uuid) -> Option<Self> {
         Self::from_u128(uuid.as_u128())
     }
@@ -144,7 +144,7 @@ impl DirectoryId {
     }
 }
 
-/// Compares the bits of two ids, of which zero stands for none.
+/// Compares two directory ids in Kafka's UUID order. Zero stands for no directory id.
 fn compare_ids(a: u128, b: u128) -> Ordering {
     // Flipping the sign bit of each half turns its signed order into an unsigned one.
     const SIGNS: u128 = 1 << 127 | 1 << 63;

@@ -3,7 +3,8 @@
 use core::fmt;
 use thiserror::Error;
 
-/// The level of the feature `kraft.version`: which rules hold in the quorum (KIP-853).
+/// The level of the feature `kraft.version`, which determines whether the voters are static or
+/// dynamic (KIP-853).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum KRaftVersion {

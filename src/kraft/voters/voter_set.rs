@@ -30,8 +30,8 @@ impl VoterNode {
     }
 }
 
-/// The replicas that vote and that count for commits; cloning shares them, in O(1). Kafka:
-/// `VoterSet`.
+/// The replicas that vote and that count towards the high watermark; cloning shares them, in O(1).
+/// Kafka: `VoterSet`.
 ///
 /// An empty set means that the voters are unknown. Ids are unique: a replica that restarts with
 /// another directory must be removed and added. A set is immutable. The operations return a new
@@ -141,7 +141,7 @@ impl VoterSet {
         self.get(replica.id).is_some_and(|voter| voter.is_voter(replica))
     }
 
-    /// Whether the replica is a voter and no other is.
+    /// Whether the replica is the only voter.
     pub fn is_only_voter(&self, replica: &ReplicaKey) -> bool {
         self.len() == 1 && self.is_voter(replica)
     }
@@ -328,7 +328,7 @@ impl VoterChangeError {
     }
 }
 
-/// Writes the voter with the same id.
+/// Formats the end of the `NotFound` message: the voter with the same node id, if there is one.
 struct SameId(Option<ReplicaKey>);
 
 impl fmt::Display for SameId {
