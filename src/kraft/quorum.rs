@@ -239,8 +239,8 @@ impl QuorumState {
         now: Monotonic,
     ) -> Result<Entered, TransitionError> {
         let current = self.epoch();
-        let stays = epoch == current && matches!(self.state, EpochState::Prospective(_));
-        if epoch <= current && !stays {
+        let keeps_epoch = epoch == current && matches!(self.state, EpochState::Prospective(_));
+        if epoch <= current && !keeps_epoch {
             return Err(TransitionError::Epoch { current, new: epoch });
         }
         let kept_timeout_ms = match &self.state {

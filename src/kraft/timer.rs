@@ -42,7 +42,7 @@ mod tests {
     }
 
     #[test]
-    fn expires_at_its_deadline_and_starts_again() {
+    fn expires_at_its_deadline_and_can_be_reset() {
         let mut timer = Timer::new(100, at(1_000));
         assert_eq!(timer.remaining_ms(at(1_099)), 1);
         assert_eq!(timer.remaining_ms(at(1_100)), 0);
@@ -52,7 +52,7 @@ mod tests {
     }
 
     #[test]
-    fn time_does_not_go_back() {
+    fn a_time_before_the_last_reset_is_clamped() {
         let mut timer = Timer::new(100, at(1_000));
         assert_eq!(timer.remaining_ms(at(900)), 100);
         timer.reset(100, at(1_060));

@@ -107,7 +107,7 @@ impl Follower {
 
     /// Records that the leader has resigned, so the fetch timeout expires after this backoff. The
     /// follower grants pre-votes from now on (KAFKA-20895).
-    pub(in crate::kraft) fn leader_resigned(&mut self, backoff_ms: i64, now: Monotonic) {
+    pub(in crate::kraft) fn on_leader_resigned(&mut self, backoff_ms: i64, now: Monotonic) {
         self.fetch_timer.reset(backoff_ms, now);
         self.has_leader_resigned = true;
     }

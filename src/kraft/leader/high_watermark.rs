@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn the_candidate_is_the_median_or_the_one_below() {
+    fn the_majority_end_offset_is_the_lower_median() {
         assert_eq!(majority_end_offset(&mut [15]), Some(15));
         assert_eq!(majority_end_offset(&mut [15, 11]), Some(11));
         assert_eq!(majority_end_offset(&mut [10, 16, 15]), Some(15));
@@ -84,13 +84,13 @@ mod tests {
     }
 
     #[test]
-    fn an_earlier_epoch_is_committed_by_a_record_of_the_own_one() {
-        let mut mark = HighWatermark::new(10);
-        assert_eq!(mark.advance([15, 10].into_iter()), None);
-        assert_eq!(mark.advance([15, 11].into_iter()), Some(11));
-        assert_eq!(mark.advance([15, 11].into_iter()), None);
-        assert_eq!(mark.advance([15, 15, 9].into_iter()), Some(15));
-        assert_eq!(mark.advance([15, 12, 9].into_iter()), None);
-        assert_eq!(mark.offset(), Some(15));
+    fn the_high_watermark_advances_only_past_the_epoch_start_offset() {
+        let mut high_watermark = HighWatermark::new(10);
+        assert_eq!(high_watermark.advance([15, 10].into_iter()), None);
+        assert_eq!(high_watermark.advance([15, 11].into_iter()), Some(11));
+        assert_eq!(high_watermark.advance([15, 11].into_iter()), None);
+        assert_eq!(high_watermark.advance([15, 15, 9].into_iter()), Some(15));
+        assert_eq!(high_watermark.advance([15, 12, 9].into_iter()), None);
+        assert_eq!(high_watermark.offset(), Some(15));
     }
 }

@@ -207,8 +207,8 @@ impl Leader {
             Upgrade::NotNeeded
         } else {
             // The update cannot fail: the leader is a voter.
-            let own = voters.update_voter_ignoring_directory_id(local.clone());
-            Upgrade::Collecting(own.unwrap_or_else(|_| voters.clone()))
+            let updated = voters.update_voter_ignoring_directory_id(local.clone());
+            Upgrade::Collecting(updated.unwrap_or_else(|_| voters.clone()))
         };
         let fetch_timeout_ms = i64::from(election.fetch_timeout_ms);
         let check_ms = fetch_timeout_ms.saturating_mul(3) / 2;
@@ -335,16 +335,16 @@ impl Leader {
         let leader_end = self.replicas.get_or_insert(self.local.key).end_offset;
         let Some(voter) = self.replicas.matching_voter_mut(&replica) else {
             if let Some(observer) = self.replicas.observers.try_get_or_insert(replica, now) {
-                observer.fetched(offset, leader_end, now);
+                observer.record_fetch(offset, leader_end, now);
             }
             self.restart_check_quorum(now);
             return Ok(None);
         };
-        voter.state.fetched(offset, leader_end, now);
+        voter.state.record_fetch(offset, leader_end, now);
         voter.has_fetched = true;
         self.restart_check_quorum(now);
         // A fetch offset at or below the high watermark cannot advance the high watermark.
-        if self.high_watermark().is_some_and(|mark| offset <= mark) {
+        if self.high_watermark().is_some_and(|current| offset <= current) {
             return Ok(None);
         }
         Ok(self.advance_high_watermark())
@@ -386,11 +386,11 @@ impl Leader {
 
     fn advance_high_watermark(&mut self) -> Option<i64> {
         let (leader, flushed) = (self.local.key, self.flushed_offset);
-        let is_behind = flushed < Some(self.log_end_offset);
+        let has_unflushed = flushed < Some(self.log_end_offset);
         let ends = self.replicas.voters.iter().map(|voter| {
             let is_leader = voter.state.key.matches(&leader);
             let end = voter.state.end_offset;
-            (if is_leader && is_behind { end.min(flushed) } else { end }).unwrap_or(-1)
+            (if is_leader && has_unflushed { end.min(flushed) } else { end }).unwrap_or(-1)
         });
         self.high_watermark.advance(ends)
     }

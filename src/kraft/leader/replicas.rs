@@ -73,7 +73,7 @@ impl ReplicaState {
     }
 
     /// Records a fetch from `offset`. `leader_end` is the leader's log end offset.
-    pub(super) fn fetched(&mut self, offset: i64, leader_end: Option<i64>, now: Monotonic) {
+    pub(super) fn record_fetch(&mut self, offset: i64, leader_end: Option<i64>, now: Monotonic) {
         if let Some(leader_end) = leader_end {
             // Caught up: at the leader's log end offset, now or as of the previous fetch.
             let has_reached = |end: i64| end > 0 && offset >= end;
@@ -290,7 +290,7 @@ mod tests {
     fn fetch(observers: &mut Observers, id: i32, now: i64) {
         let key = ReplicaKey::without_directory(id);
         if let Some(state) = observers.try_get_or_insert(key, at(now)) {
-            state.fetched(7, None, at(now));
+            state.record_fetch(7, None, at(now));
         }
     }
 
@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_ends_and_the_leaders_does_not() {
+    fn observer_sessions_expire_except_the_leaders() {
         let mut observers = Observers::new(LEADER, at(0));
         for (id, now) in [(0, 0), (1, 0), (2, 1)] {
             fetch(&mut observers, id, now);
@@ -309,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_observer_removes_expired_ones() {
+    fn a_new_observer_triggers_the_removal_of_expired_observers() {
         let mut observers = Observers::new(LEADER, at(0));
         fetch(&mut observers, 1, 5);
         fetch(&mut observers, 2, 2 * OBSERVER_SESSION_MS);
@@ -318,16 +318,16 @@ mod tests {
 
     #[test]
     fn a_replica_that_fetches_regularly_stays_tracked() {
-        let most = i32::try_from(OBSERVERS_MAX).unwrap();
+        let limit = i32::try_from(OBSERVERS_MAX).unwrap();
         let mut observers = Observers::new(LEADER, at(0));
         // More observers than the limit, each fetching once a second.
         for round in 0..400 {
-            for id in (1..most + 100).step_by(if round == 0 { 1 } else { 97 }) {
+            for id in (1..limit + 100).step_by(if round == 0 { 1 } else { 97 }) {
                 fetch(&mut observers, id, round * 1_000);
             }
         }
         let known = ids(&observers);
-        assert!((1..most).step_by(97).all(|id| known.contains(&id)), "{}", known.len());
+        assert!((1..limit).step_by(97).all(|id| known.contains(&id)), "{}", known.len());
     }
 
     #[test]

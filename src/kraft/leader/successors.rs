@@ -72,7 +72,7 @@ mod tests {
     use crate::kraft::voters::ReplicaKey;
     use alloc::vec::Vec;
 
-    fn waits(candidates: i32, backoff_max_ms: u32) -> Vec<i64> {
+    fn backoffs(candidates: i32, backoff_max_ms: u32) -> Vec<i64> {
         let wait = |local| {
             let candidates: Vec<_> = (0..candidates).map(ReplicaKey::without_directory).collect();
             let local = ReplicaKey::without_directory(local);
@@ -82,23 +82,23 @@ mod tests {
     }
 
     #[test]
-    fn each_candidate_waits_twice_as_long_as_the_one_before() {
-        assert_eq!(waits(1, 1_000), [0]);
-        assert_eq!(waits(2, 1_000), [0, 500]);
-        assert_eq!(waits(3, 1_000), [0, 250, 500]);
-        assert_eq!(waits(4, 1_000), [0, 125, 250, 500]);
-        assert_eq!(waits(5, 1_000), [0, 62, 124, 248, 496]);
+    fn the_backoff_doubles_with_each_position() {
+        assert_eq!(backoffs(1, 1_000), [0]);
+        assert_eq!(backoffs(2, 1_000), [0, 500]);
+        assert_eq!(backoffs(3, 1_000), [0, 250, 500]);
+        assert_eq!(backoffs(4, 1_000), [0, 125, 250, 500]);
+        assert_eq!(backoffs(5, 1_000), [0, 62, 124, 248, 496]);
     }
 
     #[test]
-    fn no_candidate_at_all_lets_everyone_start() {
+    fn an_empty_candidate_list_means_no_backoff() {
         let local = ReplicaKey::without_directory(1);
         assert_eq!(end_quorum_backoff_ms(local, Vec::new().into_iter(), 1_000), 0);
     }
 
     #[test]
-    fn long_lists_wait_for_nothing_or_the_most() {
-        assert!(waits(12, 1_000).iter().all(|&wait| wait == 0));
-        assert!(waits(100, u32::MAX).iter().all(|&wait| (0..=i64::from(u32::MAX)).contains(&wait)));
+    fn long_candidate_lists_keep_the_backoff_between_zero_and_the_maximum() {
+        assert!(backoffs(12, 1_000).iter().all(|&wait| wait == 0));
+        assert!(backoffs(100, u32::MAX).iter().all(|&wait| (0..=i64::from(u32::MAX)).contains(&wait)));
     }
 }

@@ -142,8 +142,8 @@ impl LogIndex {
         if diverging.epoch == 0 {
             return diverging.offset.min(self.end_offset);
         }
-        let own = self.end_offset_for_epoch(diverging.epoch);
-        if own.epoch == diverging.epoch { own.offset.min(diverging.offset) } else { own.offset }
+        let local = self.end_offset_for_epoch(diverging.epoch);
+        if local.epoch == diverging.epoch { local.offset.min(diverging.offset) } else { local.offset }
     }
 
     /// Records that a leader's epoch starts at the log end offset. It has no records yet.

@@ -51,10 +51,10 @@ impl Replica {
         let VoteRequest { voter, candidate, epoch, log_end, is_pre_vote } = *request;
         // A candidate's last log epoch is below its candidate epoch. In a pre-vote, the two may be
         // equal.
-        let is_legal = log_end.offset >= 0
+        let is_valid = log_end.offset >= 0
             && log_end.epoch >= 0
             && if is_pre_vote { log_end.epoch <= epoch } else { log_end.epoch < epoch };
-        if !is_legal {
+        if !is_valid {
             return Ok(Err(ErrorCode::InvalidRequest));
         }
         if let Some(error) = self.check_sender(candidate.id, epoch) {

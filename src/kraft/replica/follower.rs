@@ -71,7 +71,7 @@ impl Replica {
                 });
                 let follower = replica.follower_mut();
                 if let Some(follower) = follower.filter(|it| it.leader_id() == *leader_id) {
-                    follower.leader_resigned(backoff_ms, now);
+                    follower.on_leader_resigned(backoff_ms, now);
                     replica.next_poll = Some(now);
                 }
             }
@@ -97,8 +97,8 @@ impl Replica {
         if let Some(error) = self.check_sender(leader_id, epoch) {
             return Ok(Some(error));
         }
-        let is_itself = Some(leader_id) == self.config.quorum.local_id;
-        if is_itself || self.contradicts_known_leader(Some(leader_id), epoch) {
+        let names_local_replica = Some(leader_id) == self.config.quorum.local_id;
+        if names_local_replica || self.contradicts_known_leader(Some(leader_id), epoch) {
             return Ok(Some(ErrorCode::InvalidRequest));
         }
         let endpoints = self.resolve_leader_endpoints(leader_id, endpoints);
@@ -146,7 +146,7 @@ impl Replica {
         let Some(leader_id) = leader_id else { return Ok(()) };
         let known = self.leader_id();
         if known.is_none() {
-            return self.learn_leader(leader_id, endpoints, context);
+            return self.on_leader_discovered(leader_id, endpoints, context);
         }
         let known_endpoints = self.quorum.state().leader_endpoints().map_or(0, Endpoints::len);
         if endpoints.len() > known_endpoints && known != self.config.quorum.local_id {
@@ -156,7 +156,7 @@ impl Replica {
     }
 
     /// Records the leader of the current epoch, which was unknown so far.
-    pub(super) fn learn_leader(
+    pub(super) fn on_leader_discovered(
         &mut self,
         leader_id: i32,
         endpoints: Endpoints,

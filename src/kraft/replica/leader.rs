@@ -74,8 +74,8 @@ impl DelayedFetches {
         if self.fetches.len() <= Self::MAX {
             return None;
         }
-        let (_, longest) = self.deadlines.pop_last()?;
-        self.fetches.remove(&longest)
+        let (_, evicted_sequence) = self.deadlines.pop_last()?;
+        self.fetches.remove(&evicted_sequence)
     }
 
     /// Milliseconds until the next delayed fetch expires.
@@ -117,11 +117,11 @@ impl Replica {
                 return Ok(());
             }
             let OffsetAndEpoch { offset, epoch } = request.log_end;
-            let is_legal = request.max_wait_ms >= 0
+            let is_valid = request.max_wait_ms >= 0
                 && offset >= 0
                 && epoch >= 0
                 && epoch <= request.leader_epoch;
-            let (error, body) = if is_legal {
+            let (error, body) = if is_valid {
                 replica.serve_fetch(request, Some(batch_base), context)
             } else {
                 (ErrorCode::InvalidRequest, replica.empty_fetch_body())
@@ -378,7 +378,7 @@ impl Replica {
     ) -> Result<(), Fatal> {
         self.log.set_high_watermark(high_watermark);
         self.push_effect(ReplicaEffect::HighWatermark(high_watermark));
-        self.on_high_watermark_for_changes(context.now);
+        self.update_voter_changes_on_commit(context.now);
         self.complete_delayed_fetches(context);
         self.update_listener()
     }
@@ -461,7 +461,7 @@ impl Replica {
 
 /// Whether the fetch may be delayed, since the response would contain nothing new (KIP-1166).
 fn may_delay(request: &FetchRecordsRequest, body: &FetchResponseBody) -> bool {
-    let is_new = match (request.high_watermark, body.high_watermark) {
+    let has_new_high_watermark = match (request.high_watermark, body.high_watermark) {
         (KnownHighWatermark::Unsupported, _) | (_, None) => false,
         (KnownHighWatermark::Unknown, Some(_)) => true,
         (KnownHighWatermark::At(known), Some(high_watermark)) => known < high_watermark,
@@ -470,5 +470,5 @@ fn may_delay(request: &FetchRecordsRequest, body: &FetchResponseBody) -> bool {
         && request.max_wait_ms > 0
         && body.diverging.is_none()
         && body.snapshot.is_none()
-        && !is_new
+        && !has_new_high_watermark
 }

@@ -195,9 +195,9 @@ impl Replica {
             replica.update_listener()?;
             // A state that was just entered must be polled too. With an election timeout of 0,
             // elections follow each other 1 ms apart.
-            let has_no_timeout = replica.config.quorum.election_timeout_ms == 0;
-            let is_new = generation != replica.quorum.generation();
-            let wait_ms = if is_new { i64::from(has_no_timeout) } else { wait_ms };
+            let has_zero_timeout = replica.config.quorum.election_timeout_ms == 0;
+            let has_transitioned = generation != replica.quorum.generation();
+            let wait_ms = if has_transitioned { i64::from(has_zero_timeout) } else { wait_ms };
             let shutdown_ms = replica.shutdown.map(|it| it.deadline.millis_since(now));
             let waits = [Some(wait_ms), replica.delayed_fetches.wait_ms(now), shutdown_ms];
             let wait_ms = waits.into_iter().flatten().min().unwrap_or(i64::MAX);
@@ -280,20 +280,20 @@ impl Replica {
     /// Completes a shutdown that can finish or has timed out. Returns whether it is complete.
     fn complete_shutdown(&mut self, context: &Context<'_>) -> bool {
         let Some(Shutdown { deadline, is_completed }) = self.shutdown else { return false };
-        let has_time = deadline.millis_since(context.now) > 0;
+        let is_before_deadline = deadline.millis_since(context.now) > 0;
         let needs_no_handover = self.is_observer()
             || self.quorum.is_only_voter(self.latest_voters())
             || self.quorum.has_remote_leader();
-        let is_over = is_completed || !has_time || needs_no_handover;
-        if is_over && !is_completed {
+        let is_finished = is_completed || !is_before_deadline || needs_no_handover;
+        if is_finished && !is_completed {
             self.shutdown = Some(Shutdown { deadline, is_completed: true });
             // A leader that is the only voter shuts down without resigning, so it may still have
             // delayed fetches and a voter change in progress.
             self.fail_delayed_fetches(ErrorCode::BrokerNotAvailable);
             self.abort_voter_change(context.now);
-            self.push_effect(ReplicaEffect::ShutdownCompleted { is_graceful: has_time });
+            self.push_effect(ReplicaEffect::ShutdownCompleted { is_graceful: is_before_deadline });
         }
-        is_over
+        is_finished
     }
 
     /// The fatal error that has stopped the replica, if any.

@@ -355,8 +355,8 @@ impl Replica {
             }
             let generation = self.quorum.generation();
             self.maybe_transition(leader_id, epoch, endpoints, context)?;
-            let is_new = generation != self.quorum.generation();
-            return Err(EarlyExit::Handled(if is_new {
+            let has_transitioned = generation != self.quorum.generation();
+            return Err(EarlyExit::Handled(if has_transitioned {
                 Connection::Free
             } else {
                 Connection::BackOff
@@ -368,7 +368,7 @@ impl Replica {
                 && self.role() == ReplicaRole::Unattached
                 && !endpoints.is_empty();
             if known_leader.is_none() {
-                self.learn_leader(leader_id, endpoints, context)?;
+                self.on_leader_discovered(leader_id, endpoints, context)?;
             } else if found_endpoints {
                 // Only the leader's id was known.
                 self.become_follower(epoch, leader_id, endpoints, context)?;
@@ -451,7 +451,7 @@ impl Replica {
         let Some(voter) = voter.filter(|voter| voter.id >= 0) else { return true };
         let directory_id = self.config.quorum.local_directory_id;
         Some(voter.id) == self.config.quorum.local_id
-            && voter.directory_id.is_none_or(|meant| meant == directory_id)
+            && voter.directory_id.is_none_or(|addressed| addressed == directory_id)
     }
 
     /// Builds the response to a request about the metadata partition, with the current leader and

@@ -177,14 +177,14 @@ impl Replica {
         now: Monotonic,
         handler: impl FnOnce(&mut ChangeHandler, LeaderView<'_>, &mut ReplicaSink<'_>),
     ) {
-        self.with_changes(now, |changes, leader, log, sink| {
+        self.with_change_handler(now, |changes, leader, log, sink| {
             handler(changes, LeaderView { leader, log, now }, sink);
         });
         self.next_poll = Some(now);
     }
 
     /// Calls `handler` with the `ChangeHandler`, if this replica is the leader.
-    fn with_changes<T>(
+    fn with_change_handler<T>(
         &mut self,
         now: Monotonic,
         handler: impl FnOnce(&mut ChangeHandler, &mut Leader, LogVoters<'_>, &mut ReplicaSink<'_>) -> T,
@@ -209,7 +209,7 @@ impl Replica {
     /// Expires a voter change that has timed out. Returns the milliseconds until the change in
     /// progress times out.
     pub(super) fn poll_voter_changes(&mut self, now: Monotonic) -> i64 {
-        let deadline = self.with_changes(now, |changes, leader, _, sink| {
+        let deadline = self.with_change_handler(now, |changes, leader, _, sink| {
             changes.expire(leader, now, sink);
             changes.deadline()
         });
@@ -218,9 +218,9 @@ impl Replica {
 
     /// Notifies the `ChangeHandler` of a new high watermark. A leader that is no longer a voter
     /// must resign.
-    pub(super) fn on_high_watermark_for_changes(&mut self, now: Monotonic) {
-        let resigns = self.with_changes(now, |changes, leader, log, sink| {
-            changes.high_watermark_moved(leader, log, sink);
+    pub(super) fn update_voter_changes_on_commit(&mut self, now: Monotonic) {
+        let resigns = self.with_change_handler(now, |changes, leader, log, sink| {
+            changes.on_high_watermark(leader, log, sink);
             leader.is_resignation_requested()
         });
         if resigns == Some(true) {
@@ -252,12 +252,12 @@ impl Replica {
             }
             _ => None,
         };
-        let connection = self.with_changes(now, |changes, leader, log, sink| {
+        let connection = self.with_change_handler(now, |changes, leader, log, sink| {
             *sink.probe = None;
             if let Some(outcome) = outcome {
-                return changes.probed(outcome, leader, log, now, sink);
+                return changes.handle_probe_outcome(outcome, leader, log, now, sink);
             }
-            changes.probed_broker(leader, now, sink);
+            changes.reject_broker(leader, now, sink);
             Connection::Free
         });
         connection.unwrap_or(Connection::Free)
@@ -265,7 +265,7 @@ impl Replica {
 
     /// Fails the voter change in progress, because the leader shuts down.
     pub(super) fn abort_voter_change(&mut self, now: Monotonic) {
-        self.with_changes(now, |changes, leader, _, sink| changes.close(leader, sink));
+        self.with_change_handler(now, |changes, leader, _, sink| changes.close(leader, sink));
     }
 
     /// Drops the leader-only state, and fails the request of a change in progress.
@@ -315,7 +315,7 @@ impl Replica {
         if self.fatal.is_some() {
             return Err(UpgradeError::NotLeader);
         }
-        let upgraded = self.with_changes(now, |changes, leader, log, sink| {
+        let upgraded = self.with_change_handler(now, |changes, leader, log, sink| {
             changes.upgrade(epoch, level, mode, leader, log, sink)
         });
         let is_upgrade = upgraded.unwrap_or(Err(UpgradeError::NotLeader))?;

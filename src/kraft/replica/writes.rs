@@ -221,8 +221,8 @@ impl Accumulator {
     /// Removes and returns the batches that may be written now, in order.
     fn drain(&mut self) -> Vec<LogBatch> {
         self.complete_batch();
-        let held = self.completed.iter().position(|batch| !self.is_writable(batch));
-        self.completed.drain(..held.unwrap_or(self.completed.len())).collect()
+        let first_unscheduled = self.completed.iter().position(|batch| !self.is_writable(batch));
+        self.completed.drain(..first_unscheduled.unwrap_or(self.completed.len())).collect()
     }
 }
 

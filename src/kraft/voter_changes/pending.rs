@@ -228,7 +228,7 @@ impl ChangeHandler {
 
     /// Handles the outcome of a probe. Returns the next state of the connection. Does nothing if no
     /// probe is pending.
-    pub(in crate::kraft) fn probed(
+    pub(in crate::kraft) fn handle_probe_outcome(
         &mut self,
         outcome: ProbeOutcome,
         leader: &mut Leader,
@@ -255,7 +255,7 @@ impl ChangeHandler {
     }
 
     /// Fails the change in progress, because the probed node is a broker.
-    pub(in crate::kraft) fn probed_broker(
+    pub(in crate::kraft) fn reject_broker(
         &mut self,
         leader: &Leader,
         now: Monotonic,
@@ -325,8 +325,8 @@ impl ChangeHandler {
             (Some(end), Some(leader_end)) => leader_end.saturating_sub(end),
             _ => 0,
         };
-        let is_near = lag <= 0 || lag.unsigned_abs() <= self.lag_max;
-        if is_near && leader.is_caught_up(voter, now) {
+        let is_within_lag_max = lag <= 0 || lag.unsigned_abs() <= self.lag_max;
+        if is_within_lag_max && leader.is_caught_up(voter, now) {
             Progress::CaughtUp
         } else {
             Progress::Behind
@@ -380,7 +380,7 @@ impl ChangeHandler {
     ///
     /// `Deviation:` Kafka's leader resigns only if its removal is committed before the request
     /// times out. After a later commit it stays leader forever.
-    pub(in crate::kraft) fn high_watermark_moved(
+    pub(in crate::kraft) fn on_high_watermark(
         &mut self,
         leader: &mut Leader,
         log: LogVoters<'_>,

@@ -408,7 +408,7 @@ impl VoterChanges {
             self.handle_timeout(leader, now);
             return Connection::Free;
         }
-        self.changes.probed(outcome, leader, log, now, &mut self.queue)
+        self.changes.handle_probe_outcome(outcome, leader, log, now, &mut self.queue)
     }
 
     /// Reports that a broker has responded to a probe, so the change is rejected. An unexpected
@@ -420,7 +420,7 @@ impl VoterChanges {
         if self.queue.probe != Some(id) {
             return self.handle_timeout(leader, now);
         }
-        self.changes.probed_broker(leader, now, &mut self.queue);
+        self.changes.reject_broker(leader, now, &mut self.queue);
     }
 
     /// Reports the last offset of a queued append. Ignored unless it is the append of the latest
@@ -438,7 +438,7 @@ impl VoterChanges {
     /// resigns only if its removal is committed before the request times out. After a later commit
     /// it stays leader forever.
     pub fn high_watermark_moved(&mut self, leader: &mut Leader, log: LogVoters<'_>) {
-        self.changes.high_watermark_moved(leader, log, &mut self.queue);
+        self.changes.on_high_watermark(leader, log, &mut self.queue);
     }
 
     /// Whether a change is in progress: Kafka's metric `uncommitted-voter-change`.

@@ -254,8 +254,8 @@ pub struct Host(Arc<str>);
 
 impl Host {
     /// Creates a host from a name or an address.
-    pub fn new(text: impl Into<Arc<str>>) -> Self {
-        Self(text.into())
+    pub fn new(host: impl Into<Arc<str>>) -> Self {
+        Self(host.into())
     }
 
     /// The host as a string.
@@ -318,13 +318,13 @@ impl fmt::Display for Host {
 }
 
 impl From<&str> for Host {
-    fn from(text: &str) -> Self {
-        Self::new(text)
+    fn from(host: &str) -> Self {
+        Self::new(host)
     }
 }
 
 impl From<String> for Host {
-    fn from(text: String) -> Self {
-        Self::new(text)
+    fn from(host: String) -> Self {
+        Self::new(host)
     }
 }

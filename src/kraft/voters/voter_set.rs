@@ -154,7 +154,7 @@ impl VoterSet {
     /// Whether the voter's entry in the set is out of date: it has different endpoints or supported
     /// versions, or lacks the directory id.
     pub fn voter_needs_update(&self, voter: &VoterNode) -> bool {
-        self.get(voter.key.id).is_some_and(|own| own.is_voter(&voter.key) && own != voter)
+        self.get(voter.key.id).is_some_and(|stored| stored.is_voter(&voter.key) && stored != voter)
     }
 
     /// The set with one more voter.
@@ -226,15 +226,15 @@ impl VoterSet {
         let common =
             self.iter().filter(|v| other.get(v.key.id).is_some_and(|o| o.key == v.key)).count();
         // The minimum number of common voters in a majority of a set.
-        let least = |set: &Self| set.majority().saturating_sub(set.len().saturating_sub(common));
-        least(self) + least(other) > common
+        let min_common = |set: &Self| set.majority().saturating_sub(set.len().saturating_sub(common));
+        min_common(self) + min_common(other) > common
     }
 
     /// The set with this range replaced by another voter, or by none.
-    fn spliced(&self, range: Range<usize>, by: Option<&VoterNode>) -> Self {
+    fn spliced(&self, range: Range<usize>, replacement: Option<&VoterNode>) -> Self {
         let before = self.voters.get(..range.start).unwrap_or_default();
         let after = self.voters.get(range.end..).unwrap_or_default();
-        Self { voters: before.iter().chain(by).chain(after).cloned().collect() }
+        Self { voters: before.iter().chain(replacement).chain(after).cloned().collect() }
     }
 
     fn search(&self, id: i32) -> Result<usize, usize> {
