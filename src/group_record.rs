@@ -33,9 +33,9 @@
 //! | 22 | a member's current assignment | [`StreamsGroupCurrentMemberAssignmentValue`] |
 //! | 23 | the topology | [`StreamsTopology`] |
 //!
-//! # Epochs alone
+//! # Reading only the group epochs
 //!
-//! A host that only watches the epochs of groups reads [`GroupRecordKey`], and then
+//! A broker that only tracks group epochs reads [`GroupRecordKey`], and then
 //! [`ConsumerGroupMetadataValue`], [`ShareGroupMetadataValue`] or [`StreamsGroupMetadataValue`].
 //! These decoders reject bytes that Kafka would not have written: trailing bytes, unordered or
 //! duplicate tags, wrong tag sizes, and strings that are not UTF-8. Deviation: Kafka's reader

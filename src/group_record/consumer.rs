@@ -18,7 +18,7 @@ const VERSION: i16 = 0;
 /// The encoding of the arrays in these values.
 const ENCODING: Encoding = Encoding { version: VERSION, is_flexible: true };
 
-/// The markers of a null and of a present struct in a tagged field.
+/// The first byte of a nullable struct in a tagged field: null, or present.
 const NULL: u32 = 0;
 const PRESENT: u32 = 1;
 

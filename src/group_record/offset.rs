@@ -18,10 +18,10 @@ const EXPIRE_TIME_VERSION: i16 = 1;
 /// The first version of a value with a leader epoch.
 const LEADER_EPOCH_VERSION: i16 = 3;
 
-/// No leader epoch.
+/// The sentinel for no leader epoch.
 const NO_LEADER_EPOCH: i32 = -1;
 
-/// No expiry time.
+/// The sentinel for no expire timestamp.
 const NO_TIMESTAMP: i64 = -1;
 
 /// The key of a committed offset.
@@ -90,8 +90,8 @@ impl<'a> OffsetCommitValue<'a> {
         PartitionFields { partition, offset: self.offset, leader_epoch: self.leader_epoch }
     }
 
-    /// Returns the value as it is decoded after being [written](Self::version): a value with an
-    /// expiry time loses its leader epoch and topic id.
+    /// Returns the value after a round trip through its [record version](Self::version): a value
+    /// with an expire timestamp loses its leader epoch and topic id.
     #[must_use]
     pub const fn as_written(mut self) -> Self {
         if self.expire_time.is_some() {

@@ -139,7 +139,7 @@ pub enum GroupRecord<'a> {
     ShareGroupMetadata {
         /// The group's id.
         group_id: Text<'a>,
-        /// Whether the group exists.
+        /// Whether the record has a value. `false` for a tombstone.
         is_present: bool,
     },
     /// The metadata of a streams group. Decode its value separately, with
@@ -147,7 +147,7 @@ pub enum GroupRecord<'a> {
     StreamsGroupMetadata {
         /// The group's id.
         group_id: Text<'a>,
-        /// Whether the group exists.
+        /// Whether the record has a value. `false` for a tombstone.
         is_present: bool,
     },
 }

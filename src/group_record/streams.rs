@@ -55,7 +55,7 @@ pub struct AssignmentConfig {
 flexible_struct!(AssignmentConfig: key, value);
 
 impl StreamsGroupMetadataValue {
-    /// The value without tagged fields.
+    /// Creates a value whose tagged fields have their defaults.
     pub(crate) const fn new(epoch: i32, metadata_hash: i64) -> Self {
         Self {
             epoch,

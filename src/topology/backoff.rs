@@ -1,4 +1,5 @@
-//! Backoff windows, which delay the next description request or the next conversion of a group.
+//! Backoff windows, which delay the next request for a group's topology description, or the next
+//! conversion of an empty streams group to a classic group.
 
 use crate::sort::sort_by;
 use alloc::boxed::Box;
@@ -35,8 +36,8 @@ impl BackoffWindow {
         self.epoch == epoch && now < self.ends
     }
 
-    /// Returns the window that follows `before`: the next attempt for the same epoch, or the first
-    /// attempt for another epoch.
+    /// Returns the window that follows the previous window `before`: the next attempt for the same
+    /// epoch, or the first attempt for another epoch.
     pub fn next(
         before: Option<&Self>,
         epoch: i32,
@@ -73,7 +74,8 @@ pub struct Backoff {
 }
 
 impl Backoff {
-    /// Creates an empty table. Use a random seed, because clients choose the group ids (hash flooding).
+    /// Creates an empty table. Use a random seed, because clients choose the group ids (hash
+    /// flooding).
     pub fn new(config: BackoffConfig, hash_seed: u64) -> Self {
         Self { config, windows: HashMap::with_hasher(FixedState::with_seed(hash_seed)) }
     }
@@ -84,7 +86,7 @@ impl Backoff {
         self.windows.get(group_id)
     }
 
-    /// Whether a window of the group is open for exactly this epoch. O(1).
+    /// Whether the group has an active window for exactly this epoch. O(1).
     #[inline]
     pub fn is_active(&self, group_id: &str, epoch: i32, now: Monotonic) -> bool {
         self.get(group_id).is_some_and(|window| window.is_active(epoch, now))
@@ -157,7 +159,7 @@ impl Backoff {
         self.windows.insert(group_id.into(), first);
     }
 
-    /// Removes the window of a group if it is of exactly this epoch. O(1).
+    /// Removes the group's window if the window is for exactly this epoch. O(1).
     pub fn clear(&mut self, group_id: &str, epoch: i32) {
         if self.get(group_id).is_some_and(|window| window.epoch == epoch) {
             self.windows.remove(group_id);

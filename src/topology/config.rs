@@ -1,4 +1,4 @@
-//! The config of a manager, and of its backoff windows.
+//! The config of a topology description manager, and of its backoff windows.
 
 use core::num::NonZeroU32;
 
@@ -13,9 +13,9 @@ pub enum Fencing {
     /// The plugin keeps the highest [`Token`](super::Token) of each group, even after a delete, and
     /// ignores calls with a lower token.
     Tokens,
-    /// For a plugin that cannot track tokens. The host guarantees that a plugin call takes effect
-    /// within `lifetime_ms` after the host reported its barrier as committed, and within
-    /// `lifetime_ms` after the broker stopped coordinating the shard.
+    /// For a plugin that cannot track tokens. The host guarantees that a plugin call can take
+    /// effect only within `lifetime_ms` after the host reported the call's barrier as committed,
+    /// and within `lifetime_ms` after the broker stopped coordinating the shard.
     ///
     /// After a shard is loaded, the plugin is not called for `lifetime_ms`. During that time
     /// members are not asked for descriptions, pushes and classic joins get a retriable error, and
@@ -65,7 +65,7 @@ impl Default for TopologyConfig {
 }
 
 impl TopologyConfig {
-    /// Whether there is a plugin. By default there is none.
+    /// Sets whether a plugin is configured. By default there is none.
     #[must_use]
     pub const fn with_plugin(mut self, plugin: Plugin) -> Self {
         self.plugin = plugin;
@@ -104,8 +104,8 @@ impl TopologyConfig {
         self
     }
 
-    /// The seed of the hash tables. Use a random seed, because clients choose the keys (hash flooding).
-    /// No result depends on the seed. By default 0.
+    /// The seed of the hash tables. Use a random seed, because clients choose the keys (hash
+    /// flooding). No result depends on the seed. By default 0.
     #[must_use]
     pub const fn with_hash_seed(mut self, seed: u64) -> Self {
         self.hash_seed = seed;

@@ -1,4 +1,5 @@
-//! Deleting descriptions: for the cleanup, for `DeleteGroups`, and for classic members that join.
+//! Deleting topology descriptions: for the periodic cleanup of empty groups, for `DeleteGroups`,
+//! and for classic members that join an empty streams group.
 
 use crate::sort::sort;
 use alloc::sync::Arc;
@@ -44,7 +45,7 @@ pub enum ClassicJoin {
     Pending(OperationId),
 }
 
-/// The groups that are marked uncertain: their barriers, and the records to write.
+/// The groups whose stored epoch is set to uncertain: their barriers, and the records to write.
 #[derive(Default)]
 struct BarrierBatch {
     barriers: Vec<Barrier>,

@@ -14,7 +14,7 @@ use crate::error_code::ErrorCode;
 use crate::random::Random;
 use crate::time::Monotonic;
 
-/// The maximum of the clock.
+/// The sentinel for no deadline: the maximum of the clock.
 const NEVER: Monotonic = Monotonic::from_millis(i64::MAX);
 
 impl TopologyManager {
@@ -73,8 +73,8 @@ impl TopologyManager {
     /// Poll the remaining effects: they only contain responses. Operations that wait for a write
     /// fail with [`ErrorCode::NotCoordinator`]. Operations that wait for the plugin end when its
     /// result is reported, and write nothing. The stored epochs of their groups stay uncertain in
-    /// the log, and the next coordinator resolves that. The host must reject a `DeleteGroups` or
-    /// classic join that continues after this call.
+    /// the log, so the next coordinator requests or deletes those descriptions. The host must
+    /// reject a `DeleteGroups` or classic join that continues after this call.
     ///
     /// O(n log n), where n is the number of operations, windows and groups that may need a cleanup.
     pub fn unloaded(&mut self) {

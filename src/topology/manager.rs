@@ -1,4 +1,5 @@
-//! The manager of one shard: its state, and how an operation begins and ends.
+//! The topology description manager of one shard (a partition of `__consumer_offsets`): its state,
+//! and how an operation begins and ends.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::sync::Arc;
@@ -22,16 +23,16 @@ use crate::time::Monotonic;
 /// Keeps the records of one shard's streams groups in sync with the plugin. Kafka:
 /// `StreamsGroupTopologyDescriptionManager` and parts of `GroupCoordinatorService`.
 ///
-/// The [module page](super) shows how a host drives the manager. The manager keeps operations in
-/// progress, backoff windows, and the ids of groups that may need a cleanup. Other groups take no
-/// memory.
+/// The [module documentation](super) shows how a host drives the manager. The manager keeps
+/// operations in progress, backoff windows, and the ids of groups that may need a cleanup. Other
+/// groups take no memory.
 #[derive(Clone, Debug)]
 #[doc(alias = "StreamsGroupTopologyDescriptionManager")]
 pub struct TopologyManager {
     pub(super) config: TopologyConfig,
     /// Present while the shard is loaded.
     pub(super) shard: Option<Shard>,
-    /// The token of the next call.
+    /// The fencing token of the next plugin call.
     pub(super) next_token: Token,
     pub(super) next_operation: u64,
     /// The push backoff of each group, for its current topology epoch.
@@ -147,8 +148,8 @@ impl TopologyManager {
             self.conversion_backoff.clear_group(group_id);
             return;
         };
-        // A group that is no longer eligible is left to the next cleanup, which checks the
-        // committed state.
+        // A group that is no longer eligible stays a candidate until the next cleanup, which also
+        // checks the committed state.
         if latest.wants_cleanup() && !self.cleanup_candidates.contains(group_id) {
             self.cleanup_candidates.insert(group_id.into());
         }
@@ -181,8 +182,8 @@ impl TopologyManager {
         self.operations.insert(id, operation);
     }
 
-    /// Marks a group as overtaken in the deletion that unlocked it early, if there is such a
-    /// deletion.
+    /// Sets the group's progress to [`Progress::Overtaken`] in the deletion that unlocked the group
+    /// early, if there is such a deletion. That deletion then writes no final record for the group.
     fn mark_overtaken(&mut self, group_id: &str) {
         if let Some((id, index)) = self.unlocked_early.remove(group_id)
             && let Some(Operation { kind: Kind::Deletion(deletion), .. }) =

@@ -11,7 +11,8 @@
 //!
 //! [`TopologyManager`] runs this protocol for the groups of one shard. It handles pushes, the
 //! cleanup of empty groups, `DeleteGroups`, classic members that join an empty streams group,
-//! heartbeats and `StreamsGroupDescribe`.
+//! heartbeats and `StreamsGroupDescribe`. It does no I/O: the *host*, the broker that embeds it,
+//! executes the writes, plugin calls and responses that it emits as *effects*.
 //!
 //! # Vocabulary
 //!

@@ -1,4 +1,5 @@
-//! Operations in progress: their steps, their effects, and what the host reports.
+//! Operations in progress (pushes and deletions of topology descriptions): their steps, the effects
+//! that they emit for the host to execute, and the results that the host reports.
 //!
 //! Each step can only be constructed from the previous step. A group has one operation at a time.
 
@@ -35,7 +36,7 @@ pub enum Atomicity {
     Split,
 }
 
-/// What the host does next. Effects have to be executed in their order.
+/// An action for the host to execute. Execute effects in the order in which they are polled.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 #[must_use = "an effect that is not carried out leaves its operation waiting"]
@@ -56,14 +57,15 @@ pub enum TopologyEffect {
         /// The id to pass to `written`.
         operation: OperationId,
     },
-    /// Call the plugin, and report to [`set_ended`](super::TopologyManager::set_ended).
+    /// Call the plugin to store the description, and report to
+    /// [`set_ended`](super::TopologyManager::set_ended).
     Set {
         /// The push, whose description is to be set.
         operation: OperationId,
         /// The call.
         call: SetCall,
     },
-    /// Call the plugin, and report to
+    /// Call the plugin to delete the description, and report to
     /// [`delete_ended`](super::TopologyManager::delete_ended).
     Delete(DeleteCall),
     /// Respond to the push.
@@ -99,7 +101,7 @@ pub enum TopologyEffect {
     Join {
         /// The join.
         operation: OperationId,
-        /// Its group.
+        /// The id of the group to join.
         group_id: Arc<str>,
     },
     /// Respond to the classic join with this error.
@@ -184,8 +186,11 @@ pub(super) enum PushStep {
     /// The description is already stored. The push waits until the record with that stored epoch is
     /// committed.
     Confirming,
+    /// The barrier is being written.
     Marking(Barrier),
+    /// The plugin call is in flight.
     Calling,
+    /// The record with the result of the plugin call is being written.
     Recording(SetOutcome),
 }
 
@@ -196,12 +201,14 @@ pub(super) struct Deletion {
     pub(super) step: DeletionStep,
 }
 
+/// What started a deletion.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub(super) enum Trigger {
     Cleanup,
     /// Contains all group ids of the request.
     DeleteGroups(Vec<Arc<str>>),
+    /// A classic member joins this empty streams group.
     Conversion(Arc<str>),
     /// A conversion whose join already has its response: its group has a member again.
     Answered,
@@ -210,12 +217,15 @@ pub(super) enum Trigger {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub(super) enum DeletionStep {
+    /// The barriers are being written.
     Marking(Vec<Barrier>),
+    /// The plugin calls are in flight.
     Calling {
         groups: Vec<Deleting>,
         /// How many of `groups` are [`Progress::Called`].
         awaited: usize,
     },
+    /// The records with the results of the plugin calls are being written.
     Finalizing(Vec<Deleting>),
 }
 
@@ -341,7 +351,7 @@ impl Operation {
         }
     }
 
-    /// Whether it is a cleanup cycle.
+    /// Whether the operation is a cleanup cycle.
     pub(super) const fn is_cleanup(&self) -> bool {
         matches!(&self.kind, Kind::Deletion(Deletion { trigger: Trigger::Cleanup, .. }))
     }
@@ -380,9 +390,9 @@ impl TopologyManager {
     /// Reports the result of a `Write` or `AwaitCommit` effect: `Ok` when the effect's records and
     /// all earlier records are committed, or else the log's error. O(groups of the operation).
     ///
-    /// It is safe if some or all records of a failed write are in the log anyway. If the host rolls
-    /// back changes of its groups, it must do so before this call. Results for operations that have
-    /// ended are ignored.
+    /// A write may be reported as failed even if some or all of its records are in the log. If the
+    /// host rolls back changes of its groups, it must do so before this call. Results for
+    /// operations that have ended are ignored.
     pub fn written(
         &mut self,
         operation: OperationId,

@@ -1,4 +1,5 @@
-//! Plugin calls, which require a committed barrier, their results, and an in-memory plugin.
+//! Plugin calls, their results, and an in-memory plugin. A call requires a committed barrier: the
+//! record that sets the group's stored epoch to uncertain.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -148,7 +149,7 @@ pub enum Ending {
     NotCalled,
 }
 
-/// The consequence of a [`SetCall`]'s result.
+/// The classified result of a [`SetCall`]: success, a permanent failure or a transient failure.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[allow(clippy::exhaustive_enums, reason = "each case has its final write")]
@@ -258,7 +259,8 @@ struct PluginEntry<D> {
 }
 
 impl<D> InMemoryPlugin<D> {
-    /// Creates an empty plugin. Use a random seed, because clients choose the group ids (hash flooding).
+    /// Creates an empty plugin. Use a random seed, because clients choose the group ids (hash
+    /// flooding).
     pub fn new(hash_seed: u64) -> Self {
         Self { groups: HashMap::with_hasher(FixedState::with_seed(hash_seed)) }
     }
@@ -291,7 +293,7 @@ impl<D> InMemoryPlugin<D> {
         true
     }
 
-    /// The description of a group, if it is of this epoch. O(1).
+    /// Returns the group's description, if it is for this topology epoch. O(1).
     pub fn get(&self, group_id: &str, epoch: TopologyEpoch) -> Option<&D> {
         let (held, description) = self.groups.get(group_id)?.description.as_ref()?;
         (*held == epoch).then_some(description)

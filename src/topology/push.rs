@@ -1,4 +1,5 @@
-//! A client pushes a description: the barrier, the plugin call, and the write of its result.
+//! `StreamsGroupTopologyDescriptionUpdate`, with which a client pushes a description: the barrier,
+//! the plugin call, and the write of the call's result.
 
 use alloc::boxed::Box;
 use alloc::string::{String, ToString};
@@ -119,7 +120,7 @@ impl PushRequest<'_> {
     }
 }
 
-/// Whether Java's `trim` leaves nothing of a string: it has only spaces and control characters.
+/// Whether a string is empty after Java's `trim`: it has only spaces and control characters.
 fn is_blank(string: &str) -> bool {
     string.chars().all(|char| char <= ' ')
 }

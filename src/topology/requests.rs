@@ -83,7 +83,7 @@ impl DescriptionStatus {
     }
 }
 
-/// A group of a `StreamsGroupDescribe` request, as of the high watermark.
+/// The state of one group in a `StreamsGroupDescribe` request, as of the high watermark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "plain values, made by the host")]
 pub struct Described {
@@ -115,7 +115,7 @@ pub enum GetEnding {
     Found,
     /// The plugin has no description.
     Missing,
-    /// The plugin failed, or was not even called.
+    /// The plugin failed, or could not be called.
     Failed,
     /// The description was found, but cannot be converted for the response.
     Unreadable,

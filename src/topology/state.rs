@@ -16,10 +16,10 @@ use super::requests::GetEnding;
 use crate::time::Monotonic;
 
 /// The whole state of a [`TopologyManager`], for tests and for moving a shard within a process. Two
-/// managers that behave alike export equal states.
+/// managers with equivalent behaviour export equal states.
 ///
 /// The state need not survive a restart. Every group with an operation in progress has an uncertain
-/// stored epoch in the log, which the next coordinator resolves.
+/// stored epoch in the log, so the next coordinator requests or deletes its description.
 ///
 /// With the feature `serde` it can be serialized. Later releases can read the serialized form. Its
 /// deadlines refer to the host's monotonic clock, so the importing host must continue that clock.
@@ -34,11 +34,11 @@ pub struct TopologyState {
     pub next_token: Token,
     /// The sequence number of the next operation.
     pub next_operation: u64,
-    /// The windows of pushes, by ascending group id.
+    /// The push backoff windows, by ascending group id.
     pub push_windows: Vec<(Box<str>, BackoffWindow)>,
-    /// The windows of conversions, by ascending group id.
+    /// The conversion backoff windows, by ascending group id.
     pub conversion_windows: Vec<(Box<str>, BackoffWindow)>,
-    /// The groups that may need cleanup, ascending.
+    /// The cleanup candidates: the ids of the groups that may need a cleanup, ascending.
     pub uncleaned: Vec<Arc<str>>,
     /// The operations in progress, in the order in which they began.
     pub operations: Vec<(OperationId, Operation)>,
@@ -139,13 +139,13 @@ pub struct ShardState {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[allow(clippy::exhaustive_structs, reason = "the whole of it")]
 pub struct CallState {
-    /// Its token.
+    /// The call's fencing token.
     pub token: Token,
-    /// The operation that it belongs to.
+    /// The operation that made the call.
     pub operation: OperationId,
-    /// Its index among the groups of that operation.
+    /// The index of the call's group among the groups of that operation.
     pub index: usize,
-    /// When it times out.
+    /// When the call times out.
     pub ends: Monotonic,
 }
 

@@ -233,11 +233,11 @@ pub enum Life {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_structs, reason = "plain values, made by the host")]
 pub struct StreamsGroup {
-    /// The epoch of its topology; `None` if it has none yet.
+    /// The group's current topology epoch; `None` if the group has no topology yet.
     pub current: Option<TopologyEpoch>,
-    /// The stored and failed topology epochs in its metadata record.
+    /// The stored and failed topology epochs in the group's metadata record.
     pub belief: Belief,
-    /// Whether it has members.
+    /// Whether the group has members.
     pub life: Life,
 }
 
@@ -295,15 +295,15 @@ pub enum Caller {
     Delete,
 }
 
-/// What has to be committed before the plugin is called.
+/// The barrier: what has to be committed before the plugin is called.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "each case needs another step of its host")]
 pub enum Mark {
     /// The plugin must not be called: the group no longer exists, has members again, or has no
     /// description to delete.
     Refused,
-    /// The record is "uncertain" already, but may not be committed yet. Write nothing, and wait
-    /// until everything that was written before is committed.
+    /// The stored epoch is already uncertain, but its record may not be committed yet. Write
+    /// nothing, and wait until all earlier records are committed.
     Covered,
     /// Write these epochs, and wait until the record is committed.
     Write(Belief),

@@ -25,7 +25,8 @@ const IMMEDIATE_RETRIES: usize = 16;
 #[derive(Clone, Debug)]
 pub(super) struct Completion {
     id: u32,
-    /// When the decision was committed. The completion record gets this timestamp.
+    /// When the `PrepareCommit` or `PrepareAbort` record was committed. The completion record
+    /// (`CompleteCommit` or `CompleteAbort`) gets this timestamp.
     decision_time: Timestamp,
     acked: AckedMarkers,
     /// Partitions whose marker is sent again after the backoff.
@@ -117,7 +118,7 @@ const fn marker_action(outcome: MarkOutcome) -> MarkerAction {
 }
 
 impl TransactionCoordinator {
-    /// Starts sending the markers, once the decision is committed.
+    /// Starts sending the markers, once the `PrepareCommit` or `PrepareAbort` record is committed.
     pub(super) fn start_completion(&mut self, id: u32, env: &TransactionEnv<'_>) {
         let Some(metadata) = self.ids.get_mut(id) else { return };
         metadata.has_failed_fence = false;
@@ -250,7 +251,7 @@ impl TransactionCoordinator {
         env: &TransactionEnv<'_>,
     ) {
         if matches!(code, ErrorCode::NotCoordinator | ErrorCode::CoordinatorLoadInProgress) {
-            // The next coordinator finds the decision in the log, and ends the transaction.
+            // The next coordinator finds the prepared transaction in the log, and completes it.
             let id = self.completions.remove(completion).map(|it| it.id);
             if let Some(metadata) = id.and_then(|id| self.ids.get_mut(id)) {
                 metadata.pending_state = None;

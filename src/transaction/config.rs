@@ -120,9 +120,9 @@ impl TransactionConfig {
     /// Sets the limit on [`bytes`](super::TransactionStats::bytes), by default 256 MiB.
     ///
     /// New partitions are rejected with `POLICY_VIOLATION` at the limit. New transactional ids are
-    /// rejected at three quarters of the limit, so that idle transactional ids leave room for
-    /// transactions. If the transactional ids loaded from the log already exceed three quarters,
-    /// partitions may still use a third as much memory as the transactional ids do.
+    /// rejected at three quarters of the limit, so that idle transactional ids cannot use up the
+    /// memory that transactions need. If the transactional ids loaded from the log already exceed
+    /// three quarters, partitions may still use a third as much memory as the transactional ids do.
     #[must_use]
     pub const fn with_bytes_max(mut self, bytes: usize) -> Self {
         self.bytes_max = bytes;
@@ -168,9 +168,9 @@ impl TransactionConfig {
 
     /// Checks a request against this config.
     ///
-    /// Kafka does this before it looks up the coordinator of the transactional id. A host that does
-    /// the same returns the same error as Kafka for an invalid request that is sent to the wrong
-    /// broker. The coordinator repeats the check.
+    /// Kafka does this before it looks up the coordinator of the transactional id. Call it at the
+    /// same point to return Kafka's error for an invalid request that is sent to the wrong broker.
+    /// The coordinator repeats the check.
     ///
     /// # Errors
     /// The first of these that applies: [`TransactionError::HalfProducer`],

@@ -55,7 +55,7 @@ impl Named for TransactionMetadata {
 /// The transaction coordinator of one partition of `__transaction_state`, under one coordinator
 /// epoch.
 ///
-/// The [module's page](super) shows how a host drives it.
+/// The [module documentation](super) shows how a host (the embedding broker) drives it.
 #[derive(Clone, Debug)]
 pub struct TransactionCoordinator {
     pub(super) config: TransactionConfig,
@@ -211,8 +211,8 @@ impl TransactionCoordinator {
         if values.state != TransactionState::Ongoing {
             self.check_pending_writes()?;
         } else if metadata.has_failed_fence {
-            // The log still has the epoch from before the bump. A request with that epoch may retry
-            // the abort.
+            // Fencing bumped the epoch in memory, but its write failed, so the log still has the
+            // previous epoch. A request with the logged epoch may retry the abort.
             let logged =
                 ProducerKey::new(values.producer_id, values.producer_epoch.saturating_sub(1));
             init.expected = init.expected.filter(|&expected| expected != logged);
@@ -297,7 +297,7 @@ impl TransactionCoordinator {
         };
         if let PartitionChange::Add(added) = &change.partitions {
             // Deviation: Kafka leaves this size check to the log, which may accept the record that
-            // adds the partitions, and then refuse the slightly larger record that ends the
+            // adds the partitions, and then reject the slightly larger record that ends the
             // transaction.
             let bytes = batch_bytes_bound(&metadata.id, [&entry.partitions, added]);
             let max = self.config.batch_max_bytes;

@@ -1,5 +1,5 @@
 //! The state transitions of one transactional id. They are functions of plain values, for hosts
-//! that keep entries in their own storage.
+//! (embedding brokers) that keep the transaction metadata in their own storage.
 //!
 //! A decision changes nothing. An [`EntryChange`] is written to the log first, and
 //! [applied](TransactionEntry::apply) once it is committed. In between, the transactional id is
@@ -44,7 +44,8 @@ const fn change(
     EntryChange { values, partitions }
 }
 
-/// Decides on `InitProducerId`, for an existing or a [new](TransactionEntry::new) entry. O(1).
+/// Decides the state transition for `InitProducerId`, for an existing or a
+/// [new](TransactionEntry::new) entry. O(1).
 ///
 /// `is_pending` is whether a state transition of the entry is being written, or not all markers are
 /// written. The request must have passed [`check`](super::TransactionConfig::check).
@@ -112,9 +113,9 @@ pub fn decide_init(
     };
     let mut change = change(current, values, PartitionChange::Clear);
     if request.expected.is_none() {
-        // A producer with the previous producer id may retry its request, so a new producer
-        // instance does not record that id. This differs from Kafka only if the new instance gets a
-        // new producer id.
+        // The previous producer id lets a producer retry after a rotation of its producer id. A new
+        // producer instance must fence that producer, so the old id is not recorded. This differs
+        // from Kafka only if the new instance gets a new producer id.
         change.values.previous_producer_id = producer.id;
     }
     Ok(TransactionDecision::Write(change))
@@ -154,8 +155,8 @@ const fn values_after_init(
     }
 }
 
-/// Decides on `AddPartitionsToTxn` and `AddOffsetsToTxn`. O(n log partitions), with n partitions in
-/// the request.
+/// Decides the state transition for `AddPartitionsToTxn` or `AddOffsetsToTxn`. O(n log partitions),
+/// with n partitions in the request.
 ///
 /// # Errors
 /// [`TransactionError`], and the request changes nothing.
@@ -239,8 +240,8 @@ pub(super) fn check_producer(
     Ok(())
 }
 
-/// Decides on `EndTxn`. When the change is committed, respond to the client, send the markers, and
-/// then write what [`decide_completion`] returns. O(1).
+/// Decides the state transition for `EndTxn`. When the change is committed, respond to the client,
+/// send the markers, and then write what [`decide_completion`] returns. O(1).
 ///
 /// # Errors
 /// [`TransactionError`], and the request changes nothing.
@@ -281,8 +282,8 @@ pub fn decide_end(
     }
 }
 
-/// Decides on `EndTxn` from version 5 on (KIP-890): the client continues with a higher epoch, or
-/// with a new producer id.
+/// Decides the state transition for `EndTxn` from version 5 on (KIP-890): the client continues with
+/// a higher epoch, or with a new producer id.
 fn decide_end_with_new_epoch(
     entry: &TransactionEntry,
     is_pending: bool,
@@ -325,7 +326,8 @@ fn decide_end_with_new_epoch(
             let values = prepared_with_bump(current, prepare_state(commit), env)?;
             Ok(TransactionDecision::Write(change(current, values, PartitionChange::Keep)))
         }
-        // No partition was added. The client cannot know that, and gets a bumped epoch.
+        // An abort of a transaction without partitions. The client cannot know whether a partition
+        // was added, so the abort succeeds and bumps the epoch.
         (Empty | CompleteCommit | CompleteAbort, false) if is_current => {
             let started = env.time;
             let values =
@@ -334,7 +336,7 @@ fn decide_end_with_new_epoch(
         }
         (PrepareCommit, true) | (PrepareAbort, false) => Err(TransactionError::Concurrent),
         (CompleteCommit, true) | (CompleteAbort, false) if is_retry => {
-            // Deviation: Kafka returns an epoch that cannot end a transaction.
+            // Deviation: Kafka returns epoch 32767, with which no transaction can be ended.
             if epoch > MAX_CLIENT_EPOCH {
                 return Err(fenced);
             }
@@ -402,8 +404,9 @@ pub fn decide_abort(
 /// Returns the change to `CompleteCommit` or `CompleteAbort`, to be written when every partition
 /// has the marker. O(1).
 ///
-/// `now` is the time at which the decision was committed. From version 5 of `EndTxn` on, the client
-/// receives the producer id and epoch of this change before the markers are sent.
+/// `now` is the time at which the `PrepareCommit` or `PrepareAbort` record was committed. From
+/// version 5 of `EndTxn` on, the client receives the producer id and epoch of this change before
+/// the markers are sent.
 #[inline]
 pub fn decide_completion(entry: &TransactionEntry, now: Timestamp) -> EntryChange {
     let current = &entry.values;

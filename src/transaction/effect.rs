@@ -1,4 +1,4 @@
-//! The outputs that the host executes: writes, responses and markers.
+//! The outputs that the host (the embedding broker) executes: writes, responses and markers.
 
 use alloc::vec::Vec;
 
@@ -76,11 +76,11 @@ impl TransactionWrite {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum TransactionResponse {
-    /// To `InitProducerId`, with the client's new producer id and epoch.
+    /// The response to `InitProducerId`, with the client's new producer id and epoch.
     InitProducerId(Result<ProducerKey, TransactionError>),
-    /// To `AddPartitionsToTxn` or `AddOffsetsToTxn`, with one result for all partitions.
+    /// The response to `AddPartitionsToTxn` or `AddOffsetsToTxn`: one result for all partitions.
     AddPartitions(Result<(), TransactionError>),
-    /// To `EndTxn`, from version 5 on with the client's next producer id and epoch.
+    /// The response to `EndTxn`, from version 5 on with the client's next producer id and epoch.
     EndTransaction(Result<Option<ProducerKey>, TransactionError>),
 }
 
@@ -137,14 +137,11 @@ pub enum TransactionEffect {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "one for each request")]
 pub enum TransactionAnswer {
-    /// To [`init_producer_id`](super::TransactionCoordinator::init_producer_id), with the client's
-    /// new producer id and epoch.
+    /// The response to `InitProducerId`, with the client's new producer id and epoch.
     InitProducerId(Result<ProducerKey, TransactionError>),
-    /// To [`add_partitions`](super::TransactionCoordinator::add_partitions), with one result for
-    /// all partitions.
+    /// The response to `AddPartitionsToTxn` or `AddOffsetsToTxn`: one result for all partitions.
     AddPartitions(Result<(), TransactionError>),
-    /// To [`end_transaction`](super::TransactionCoordinator::end_transaction). From version 5 of
-    /// `EndTxn` on it has the client's next producer id and epoch.
+    /// The response to `EndTxn`, from version 5 on with the client's next producer id and epoch.
     EndTransaction(Result<Option<ProducerKey>, TransactionError>),
 }
 
@@ -164,7 +161,8 @@ pub struct TransactionMarker {
 }
 
 impl TransactionMarker {
-    /// The marker of a `WriteTxnMarkers` request, for hosts with message types of their own.
+    /// Creates a marker from the fields of a `WriteTxnMarkers` request, for hosts that decode the
+    /// request themselves.
     pub const fn new(
         producer: ProducerKey,
         commit: bool,

@@ -61,7 +61,7 @@ impl TransactionState {
         Self::PrepareEpochFence,
     ];
 
-    /// Returns the state with this id in the log.
+    /// Returns the state with this state id, as encoded in the log.
     pub fn from_number(number: i8) -> Option<Self> {
         usize::try_from(number).ok().and_then(|number| Self::ALL.get(number)).copied()
     }
@@ -119,7 +119,7 @@ pub struct ProducerKey {
 }
 
 impl ProducerKey {
-    /// Producer `id` with `epoch`.
+    /// Creates the pair of producer `id` and `epoch`.
     pub const fn new(id: i64, epoch: i16) -> Self {
         Self { id, epoch }
     }
@@ -151,9 +151,9 @@ pub struct TransactionValues {
     pub timeout_ms: i32,
     /// The state of the transaction.
     pub state: TransactionState,
-    /// When the transaction began.
+    /// The start timestamp of the transaction. Kafka: `txnStartTimestamp`.
     pub started: Timestamp,
-    /// When the entry last changed.
+    /// When the entry last changed. Kafka: `txnLastUpdateTimestamp`.
     pub updated: Timestamp,
     /// The transaction version of the client's last request: `V2` if each commit or abort bumps the
     /// epoch.

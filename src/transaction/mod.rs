@@ -33,7 +33,8 @@
 //! # From the election to a committed transaction
 //!
 //! The coordinator does no I/O. Its methods return at once, and queue the I/O as
-//! [outputs](TransactionOutput). The host executes the outputs in order and reports the results.
+//! [outputs](TransactionOutput). The *host*, the broker that embeds the coordinator, executes the
+//! outputs in order and reports the results.
 //!
 //! ```
 //! use kafka_coordination::transaction::{
@@ -153,8 +154,8 @@
 //! `kafka-protocol`.
 //!
 //! A host that keeps transactional ids in its own storage needs no coordinator. [`decide_init`],
-//! [`decide_add`], [`decide_end`], [`decide_abort`] and [`decide_completion`] decide on one
-//! [`TransactionEntry`].
+//! [`decide_add`], [`decide_end`], [`decide_abort`] and [`decide_completion`] compute the state
+//! transitions of one [`TransactionEntry`].
 //!
 //! # Invariants
 //!

@@ -1,4 +1,4 @@
-//! The records of `__transaction_state`, byte-equal to Kafka's.
+//! The records of `__transaction_state`, byte for byte the same as Kafka's.
 
 use alloc::vec::Vec;
 use thiserror::Error;
@@ -103,7 +103,7 @@ pub fn encode_transaction_value(
 ) {
     let values = &change.values;
     let is_flexible = version >= TransactionVersion::V1;
-    // The first four fields are 16 bytes, which are written at once.
+    // The version, producer id, producer epoch and timeout are 16 bytes, written in one append.
     let start = u128::from(is_flexible) << 112
         | u128::from(values.producer_id.cast_unsigned()) << 48
         | u128::from(values.producer_epoch.cast_unsigned()) << 32
@@ -202,7 +202,7 @@ fn put_length<const FLEXIBLE: bool>(length: usize, out: &mut Vec<u8>) {
     if FLEXIBLE { put_compact_count(Some(length), out) } else { put_count(length, out) }
 }
 
-/// The first topic of two ordered lists.
+/// Returns the lowest topic name in two sorted lists.
 fn first_topic<'a>(
     existing: &'a [TopicPartition],
     added: &'a [TopicPartition],

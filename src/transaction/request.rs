@@ -48,9 +48,11 @@ pub struct InitProducerId<'a> {
     pub transactional_id: &'a str,
     /// The transaction timeout, in milliseconds.
     pub timeout_ms: i32,
-    /// Whether the transactions belong to a two-phase commit and have no timeout.
+    /// Whether the transactions belong to a two-phase commit and have no timeout. Kafka:
+    /// `Enable2Pc`.
     pub enable_two_phase_commit: bool,
-    /// Whether to keep a prepared transaction. Such a request is rejected, as in Kafka 4.4.
+    /// Whether to keep a prepared transaction (`KeepPreparedTxn`). Such a request is rejected, as
+    /// in Kafka 4.4.
     pub keep_prepared: bool,
     /// The producer id and epoch in the request. `None` if both are -1.
     pub expected: Option<ProducerKey>,
@@ -120,7 +122,7 @@ pub enum TransactionError {
     /// The request has a producer id without an epoch, or an epoch without a producer id.
     #[error("producer id {} with epoch {}", received.id, received.epoch)]
     HalfProducer {
-        /// The producer in the request, with -1 for what is missing.
+        /// The producer id and epoch in the request. The missing field is -1.
         received: ProducerKey,
     },
     /// The client asks for two-phase commit, which is disabled.
@@ -185,7 +187,7 @@ pub enum TransactionError {
     /// The write to the log failed, or the coordinator is closed.
     #[error("not written: {code}")]
     NotWritten {
-        /// The code for the client.
+        /// The error code of the response.
         code: ErrorCode,
     },
     /// The request would take the coordinator beyond its
@@ -195,8 +197,8 @@ pub enum TransactionError {
         /// The bytes that the coordinator holds.
         bytes: usize,
     },
-    /// The log is so far behind that the
-    /// [limit on pending writes](super::TransactionConfig::with_pending_writes_max) is reached.
+    /// Replication lags so far that the [limit on pending
+    /// writes](super::TransactionConfig::with_pending_writes_max) is reached.
     #[error("{writes} writes are not committed yet")]
     TooManyPendingWrites {
         /// The number of pending writes.
@@ -223,7 +225,7 @@ impl TransactionError {
     /// The error of a closed coordinator. Another broker may now coordinate the transactional id.
     pub(super) const CLOSED: Self = Self::NotWritten { code: ErrorCode::NotCoordinator };
 
-    /// The code that Kafka sends.
+    /// Returns the error code that Kafka sends for this error.
     pub const fn code(&self) -> ErrorCode {
         match self {
             Self::NoId | Self::IdTooLong { .. } | Self::HalfProducer { .. } => {

@@ -1,4 +1,4 @@
-//! A generational table for the writes and completions that are in flight.
+//! A slab with generational keys, for the writes and completions that are in flight.
 
 use crate::slab::Slab;
 

@@ -51,7 +51,8 @@ pub(super) struct Deadlines {
     /// How many entries of `timeouts` may be stale.
     stale_count: usize,
     pub(super) retries: BTreeSet<(Monotonic, Key)>,
-    /// Appended writes, in the order of their deadlines. The first one is not committed.
+    /// The timeouts of appended writes, ordered by deadline. The first entry's write is still
+    /// pending; later entries may be stale.
     pub(super) writes: VecDeque<(Monotonic, Key)>,
     /// The next expiration check. Always set once the coordinator is loaded.
     pub(super) expiry: Monotonic,
@@ -123,10 +124,10 @@ impl Deadlines {
     }
 }
 
-/// Transactional ids by the time of their last update, in buckets of some minutes.
+/// Transactional ids by the time of their last update, in buckets of fixed width.
 ///
 /// A transactional id moves to the bucket of its last update only when an expiration pass checks
-/// it, not on each update. So it may be in an earlier bucket.
+/// it, not on each update. So its bucket may be older than its last update.
 #[derive(Clone, Debug)]
 pub(super) struct ExpirationOrder {
     /// A bucket spans 2^`width_log2` milliseconds.
@@ -226,7 +227,7 @@ impl TransactionCoordinator {
         let Some(metadata) = self.ids.get_mut(id) else { return };
         let Some(limit) = metadata.entry.values.timeout_at() else { return };
         let due = env.now.saturating_add(limit.millis_since(env.time)).max(earliest);
-        // An earlier deadline stays. When it expires, the timeout is rescheduled.
+        // An earlier deadline is kept. When that deadline expires, the timeout is rescheduled.
         if due < metadata.timeout_deadline {
             let is_replacing = core::mem::replace(&mut metadata.timeout_deadline, due) != NEVER;
             let ids = &self.ids;
@@ -248,7 +249,7 @@ impl TransactionCoordinator {
         match metadata.entry.values.timeout_at() {
             Some(limit) if limit <= env.time => match self.abort(id, None, env) {
                 Ok(()) => self.counters.timed_out += 1,
-                // The client would have no producer id to continue with.
+                // The epoch is exhausted, and no new producer id is available yet.
                 Err(_) => {
                     self.schedule_timeout(id, env.now.saturating_add(PRODUCER_ID_BACKOFF_MS), env);
                 }

@@ -1,4 +1,4 @@
-//! Pending writes, from the decision until they commit or fail, and their deferred events.
+//! Pending writes, from their creation until they commit or fail, and their deferred events.
 
 use alloc::vec::Vec;
 use core::cmp::Reverse;
@@ -53,7 +53,7 @@ enum WriteContent {
 struct Transition {
     id: u32,
     change: EntryChange,
-    /// Decides the format of the record.
+    /// The level of `transaction.version`, which determines the format of the record.
     version: TransactionVersion,
     event: DeferredEvent,
     /// The request that still waits for the result.
@@ -147,7 +147,7 @@ impl TransactionCoordinator {
     }
 
     /// Reports that a write is *appended* to the leader's log, with the offset of its first record,
-    /// or that the log has refused it. An appended write takes effect when it is
+    /// or that the append has failed. An appended write takes effect when it is
     /// [`committed`](Self::committed).
     ///
     /// If it is unknown whether the write was appended, [close](Self::close) the coordinator and
@@ -233,7 +233,7 @@ impl TransactionCoordinator {
         }
     }
 
-    /// Applies a committed change. The response goes out before the markers.
+    /// Applies a committed change. The response is emitted before the markers.
     fn complete(&mut self, transition: Transition, env: &TransactionEnv<'_>) {
         let Transition { id, change, event, request, .. } = transition;
         let Some(metadata) = self.ids.get_mut(id) else { return };

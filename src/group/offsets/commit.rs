@@ -74,7 +74,7 @@ impl OffsetStore {
             Usage { groups: 1, bytes, ..Usage::NONE }
         };
         let growth = |group| self.growth(commit, group, producer_id.is_some()) + new_group;
-        // Fast path: far from the limits, counting all offsets as new saves their lookups.
+        // Fast path: if the quota allows even counting all offsets as new, skip their lookups.
         let checked =
             context.quota.check(growth(None)).or_else(|_| context.quota.check(growth(found)));
         checked.map_err(OffsetsError::Limit).inspect_err(log)?;
@@ -126,7 +126,7 @@ impl OffsetStore {
         Ok((refused, renews_session))
     }
 
-    /// Returns the usage that a commit adds to the group with this key. O(partitions).
+    /// Returns the quota usage that a commit adds to the group with this key. O(partitions).
     fn growth(
         &self,
         commit: &CommitOffsets<'_>,

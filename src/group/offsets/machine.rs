@@ -1,4 +1,4 @@
-//! Offset management alone, for hosts that manage groups themselves.
+//! Standalone offset management, for hosts (embedding brokers) that manage groups themselves.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -116,7 +116,7 @@ pub struct OffsetsStats {
 }
 
 impl<U: HeapSize, T> Journal<U, T, OffsetStore> {
-    /// O(1).
+    /// Returns the offset counts and memory use. O(1).
     pub(in crate::group) fn stats(&self) -> OffsetsStats {
         let (usage, pending_offsets) = (self.store.usage(), self.store.pending.len());
         let pending_bytes = self.pending_bytes();
@@ -334,9 +334,9 @@ impl Offsets {
 
     /// Handles `DeleteGroups` for one group. Returns whether the group was deleted. O(offsets).
     ///
-    /// If the host manages this group, `group` is its view and the encoded keys of its records in
-    /// this partition. The tombstones for these keys are written after the offsets' tombstones. If
-    /// the append fails, the group [must be restored](OffsetsEffect::RestoreGroup).
+    /// If the host manages this group, `group` holds the group's view and the encoded keys of its
+    /// records in this partition. The tombstones for these keys are written after the offsets'
+    /// tombstones. If the append fails, the group [must be restored](OffsetsEffect::RestoreGroup).
     pub fn delete_group(
         &mut self,
         request: RequestId,

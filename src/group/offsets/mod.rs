@@ -6,9 +6,9 @@
 //! offsets become visible, and when an offset is deleted.
 //!
 //! [`GroupCoordinator`](crate::group::GroupCoordinator) includes offset management. [`Offsets`]
-//! provides it alone, for a host that manages groups itself: the host passes a [`GroupView`] of the
-//! group with each request. `None` means that the host has no such group, so a client may commit
-//! without being a member.
+//! provides it standalone, for a host (the embedding broker) that manages groups itself: the host
+//! passes a [`GroupView`] of the group with each request. `None` means that the host has no such
+//! group, so a client may commit without being a member.
 //!
 //! # Vocabulary
 //!

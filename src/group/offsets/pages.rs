@@ -30,14 +30,14 @@ pub(super) const PAGE_BYTES: usize =
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Slot {
     pub(super) offset: i64,
-    /// When it was committed, in milliseconds.
+    /// The commit timestamp, in milliseconds.
     pub(super) commit_time: i64,
-    /// The position of its record among all applied records.
+    /// The position of the offset's record among all applied records.
     pub(super) sequence: u64,
     /// -1 for none.
     pub(super) leader_epoch: i32,
     pub(super) partition: i32,
-    /// Its key in the table of metadata.
+    /// The key of the offset's entry in the [`MetadataTable`].
     pub(super) metadata: u32,
     /// The undo log position of the last change to this partition.
     pub(super) change: u32,
@@ -81,7 +81,7 @@ impl PageKey {
 /// The offsets of a group by topic and partition.
 #[derive(Clone, Debug)]
 pub(super) enum Pages {
-    /// One page, or none if it is empty.
+    /// At most one page. An empty vector means no page.
     One(PageKey, Vec<Slot>),
     Many(BTreeMap<PageKey, Vec<Slot>>),
 }
@@ -122,8 +122,8 @@ impl Pages {
     }
 
     /// Returns the slot of a partition, inserting it if missing, and whether its page is new. A
-    /// full page grows at once by `more()`, the number of offsets about to be inserted, including
-    /// this one. The allocated memory is added to `bytes`.
+    /// full page grows by at least `additional()`, the number of offsets about to be inserted,
+    /// including this offset. The allocated memory is added to `bytes`.
     pub(super) fn entry(
         &mut self,
         topic: u32,
@@ -251,7 +251,7 @@ impl OffsetMetadata {
     }
 }
 
-/// All entries, by key. An entry with only a topic id is shared by all offsets of the topic.
+/// The [`OffsetMetadata`] entries. Offsets without metadata or expiry share one entry per topic id.
 #[derive(Clone, Debug)]
 pub(super) struct MetadataTable {
     entries: Slab<OffsetMetadata>,
@@ -273,7 +273,7 @@ impl MetadataTable {
         Self { entries: Slab::default(), shared: HashTable::new(), hasher, unshared_bytes: 0 }
     }
 
-    /// The memory of its tables beyond the entries in use.
+    /// The spare capacity of the tables, in bytes.
     pub(super) fn spare_bytes(&self) -> usize {
         heap::allocation(self.entries.spare_bytes())
             + heap::allocation(self.shared.allocation_size())

@@ -58,7 +58,7 @@ impl<U: HeapSize, T> Journal<U, T, OffsetStore> {
         now: Timestamp,
     ) -> bool {
         if group.is_none() && !self.store.group_exists(group_id) {
-            // The group was deleted after it became due.
+            // The group was deleted after its expiration was scheduled.
             self.store.mark_deleted(group_id);
             return false;
         }
@@ -161,7 +161,7 @@ impl OffsetStore {
     }
 
     /// Returns the expired offsets of a group: past their retention, not of a subscribed topic, and
-    /// in no open transaction. Also returns whether the group has no other offsets. O(offsets).
+    /// in no open transaction. Also returns whether all of the group's offsets expired. O(offsets).
     fn expired(
         &self,
         group_id: Text<'_>,
@@ -231,7 +231,7 @@ impl OffsetStore {
         sort(&mut topics);
         let names = topics.chunk_by(|one, next| one.0 == next.0).filter_map(<[_]>::first);
         let mut keys: Vec<Key> = names.flat_map(|&(topic, _)| self.keys_of_topic(topic)).collect();
-        // By group, each from its last partition to its first.
+        // By group, then by descending topic and partition.
         sort_by_key(&mut keys, |&key| (key.group, Reverse(key)));
         keys.dedup();
         keys.retain(|key| {

@@ -88,7 +88,7 @@ pub struct OffsetToCommit<'a> {
     pub partition: i32,
     /// The offset of the next record to read.
     pub offset: i64,
-    /// The leader epoch of the last record that was read, unless it is -1.
+    /// The leader epoch of the last record that was read. `Some(-1)` is treated as `None`.
     pub leader_epoch: Option<i32>,
     /// The consumer's metadata string; pass null as the empty string.
     pub metadata: &'a str,
@@ -109,7 +109,7 @@ pub struct FetchOffsets<'a> {
     /// response must stay valid after a coordinator failover. If `false`, the client gets the
     /// replicated offsets.
     pub require_stable: bool,
-    /// The partitions, in the order of the request; `None` for all that have an offset.
+    /// The partitions, in the order of the request; `None` for all partitions that have an offset.
     pub partitions: Option<&'a [OffsetToFetch<'a>]>,
 }
 
@@ -214,7 +214,7 @@ impl OffsetsAnswer {
         )
     }
 
-    /// The error response of the same API.
+    /// Returns the error response of the same API.
     pub(in crate::group) fn failed(self, error: OffsetsError) -> Self {
         match self {
             Self::Commit(_) => Self::Commit(Err(error)),

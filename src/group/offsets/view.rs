@@ -23,15 +23,15 @@ pub enum GroupView<'a> {
 #[allow(clippy::exhaustive_enums, reason = "Kafka's ClassicGroupState")]
 #[doc(alias = "ClassicGroupState")]
 pub enum ClassicState {
-    /// It has no members.
+    /// The group has no members.
     Empty,
-    /// It waits for the members to join the next generation.
+    /// The group waits for its members to join the next generation.
     PreparingRebalance,
     /// The members have joined, and wait for the leader's assignment.
     CompletingRebalance,
     /// Each member has its assignment.
     Stable,
-    /// It is being removed.
+    /// The group is being removed.
     Dead,
 }
 
@@ -41,11 +41,11 @@ pub enum ClassicState {
 pub struct ClassicView<'a> {
     /// The group's state.
     pub state: ClassicState,
-    /// The time of its last state change, if known: Kafka's `currentStateTimestamp`.
+    /// The time of the group's last state change, if known: Kafka's `currentStateTimestamp`.
     pub state_time: Option<Timestamp>,
     /// The protocol type, `consumer` for consumers. `None` if no member has ever joined.
     pub protocol_type: Option<&'a str>,
-    /// Its generation.
+    /// The generation id.
     pub generation: i32,
     /// The topics that its members subscribe to, if all subscriptions can be decoded.
     pub topics: Topics<'a>,
@@ -79,7 +79,7 @@ pub struct ConsumerView<'a> {
 pub struct MemberView<'a> {
     /// The member epoch.
     pub epoch: i32,
-    /// Whether it uses the classic protocol.
+    /// Whether the member uses the classic protocol.
     pub is_classic: bool,
     /// Returns the epoch at which a partition was assigned to the member, if it is assigned or
     /// pending revocation. Called if the request has an older member epoch (KIP-1251).
@@ -99,7 +99,7 @@ impl fmt::Debug for MemberView<'_> {
 #[derive(Clone, Copy)]
 #[allow(clippy::exhaustive_enums, reason = "known or not")]
 pub enum Topics<'a> {
-    /// They are not known.
+    /// The subscribed topics are not known.
     Unknown,
     /// The topics for which this function returns `true`.
     Known(&'a dyn Fn(&str) -> bool),
@@ -156,7 +156,7 @@ impl GroupView<'_> {
         }
     }
 
-    /// Whether the group consumes a topic, as far as is known.
+    /// Whether the group subscribes to a topic. An unknown consumer subscription counts as `true`.
     ///
     /// Deviation: Kafka treats a consumer group as not subscribed to the topics of an unresolved
     /// regex, and deletes offsets that the group still needs.

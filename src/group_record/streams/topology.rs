@@ -50,7 +50,7 @@ pub struct InternalTopic {
     /// The replication factor. The broker's default is denoted by 0 or -1 in a topology, and by -1
     /// in a request to create the topic.
     pub replication_factor: i16,
-    /// Its configs, as keys and values.
+    /// The topic configs, as keys and values.
     pub configs: Vec<(String, String)>,
 }
 

@@ -15,7 +15,7 @@ pub(super) enum ChangeKind {
     Removed,
     /// The pending offset of this producer.
     Pending(i64),
-    /// The previous value of the group's `is_known`.
+    /// The previous value of the group's `is_created`.
     Known(bool),
 }
 
@@ -119,7 +119,7 @@ impl OffsetStore {
         }
     }
 
-    /// Returns the index of the change that wrote `slot`, if that index is less than `below`.
+    /// Returns the index of the undo entry that wrote `slot`, if that index is less than `below`.
     fn change_of(&self, slot: &Slot, key: Key, below: usize) -> Option<usize> {
         let index = slot.change.wrapping_sub(self.undo_start) as usize;
         let change = self.changes.get(index).filter(|_| index < below)?;

@@ -37,11 +37,11 @@ pub(super) struct Group {
     pub(super) pages: Pages,
     /// The earliest time at which an expiration has to check this group.
     due: i64,
-    /// How many committed offsets it has.
+    /// The number of committed offsets.
     pub(super) offsets: u32,
-    /// How many pending offsets and undo entries refer to its key.
+    /// The number of pending offsets and undo entries that refer to the group's key.
     references: u32,
-    /// A group of this name exists, even if it has no offsets.
+    /// The group was created by a commit and not deleted since. It exists even without offsets.
     is_known: bool,
     /// The next expiration has to check the group, even if it has no offsets.
     needs_check: bool,
@@ -62,9 +62,9 @@ impl Named<[u8]> for Group {
 #[derive(Clone, Debug)]
 struct Topic {
     name: Box<[u8]>,
-    /// How many pages, pending offsets and undo entries refer to its key.
+    /// The number of pages, pending offsets and undo entries that refer to the topic's key.
     references: u64,
-    /// The groups that have pages or pending offsets of it.
+    /// The groups that have pages or pending offsets for this topic.
     groups: BTreeSet<u32>,
 }
 
@@ -88,7 +88,7 @@ pub(super) const PENDING_OFFSET_BYTES: usize = heap::tree_entry::<((i64, Key), S
     + heap::tree_entry::<(Key, i64)>()
     + heap::tree_entry::<u32>();
 
-/// The position of an expiration among the groups that are due.
+/// The position of an expiration pass in the index of groups by due time.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::group) struct DueCursor((i64, u32));
 
@@ -116,9 +116,9 @@ pub(in crate::group) struct OffsetStore {
     /// The undo log. `undo_start` is the position of its first entry; positions wrap around.
     changes: VecDeque<Change>,
     undo_start: u32,
-    /// How many records were applied.
+    /// The number of offset records applied so far.
     sequence: u64,
-    /// How many committed offsets there are.
+    /// The number of committed offsets.
     offsets: usize,
     /// The memory of names and pages, and of [long keys](heap::long_key_bytes).
     bytes: usize,
@@ -164,7 +164,7 @@ impl OffsetStore {
         size_of::<Group>() + group_bytes(name.as_bytes())
     }
 
-    /// The memory that its tables and its undo log keep for later use.
+    /// The spare capacity of the tables and the undo log, in bytes.
     pub(super) fn spare_bytes(&self) -> usize {
         heap::spare(&self.changes)
             + self.groups.spare_bytes()
@@ -295,7 +295,7 @@ impl OffsetStore {
         self.topics.find(name.as_bytes())
     }
 
-    /// Whether there is a group of this name, according to its offsets.
+    /// Whether a group with this id exists: it has offsets, or was created and not deleted.
     pub(in crate::group) fn group_exists(&self, group_id: Text<'_>) -> bool {
         self.find(group_id).and_then(|index| self.groups.get(index)).is_some_and(Group::exists)
     }
@@ -410,7 +410,7 @@ impl OffsetStore {
         self.schedule_expiration(key.group, self.due_at(&slot));
     }
 
-    /// Like `set`, but schedules no expiration. `more` is as for [`Pages::entry`].
+    /// Like `set`, but schedules no expiration. `additional` is as for [`Pages::entry`].
     fn replace(&mut self, key: Key, mut slot: Slot, more: impl FnOnce() -> usize) {
         slot.change = self.position();
         let Some(group) = self.groups.get_mut(key.group) else { return };
@@ -490,7 +490,7 @@ impl OffsetStore {
         }
     }
 
-    /// After an expiration, schedules the group's next expiration for the offset that expires
+    /// After an expiration pass, schedules the group's next check for the offset that expires
     /// first.
     pub(super) fn reschedule_expiration(&mut self, index: u32) {
         let Some(group) = self.groups.get_mut(index) else { return };
@@ -605,7 +605,7 @@ impl OffsetStore {
         slot.filter(|slot| !slot.is_vacant())
     }
 
-    /// A producer whose open transaction has a pending offset of a partition.
+    /// Returns the lowest producer id that has a pending offset for a partition.
     fn first_producer(&self, key: Key) -> Option<i64> {
         self.pending_index.range((key, i64::MIN)..=(key, i64::MAX)).next().map(|&(_, id)| id)
     }
