@@ -42,7 +42,7 @@ pub(crate) fn random(random: &mut (impl Random + ?Sized)) -> NonZeroU128 {
 
 /// Encodes an id.
 pub(crate) fn encode(mut bits: u128) -> [u8; LEN] {
-    // 22 characters of 6 bits are 132: the last four bits of the last character are padding.
+    // 22 characters hold 132 bits: the last four bits of the last character are padding.
     let mut characters = [0; LEN];
     for (position, character) in characters.iter_mut().rev().enumerate() {
         let sextet = if position == 0 {

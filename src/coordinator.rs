@@ -208,7 +208,7 @@ impl<M> Coordinators<M> {
     }
 
     /// Iterates over the loaded coordinators, each with its partition and epoch, for example to
-    /// merge their listings and deadlines.
+    /// merge their lists of groups or transactions, or to find the earliest deadline.
     pub fn ready(&mut self) -> impl Iterator<Item = (u32, i32, &mut M)> {
         let ready = self.elected.iter_mut().filter(|(_, elected)| !elected.is_loading);
         ready.map(|(&partition, elected)| (partition, elected.epoch, &mut elected.coordinator))

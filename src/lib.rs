@@ -1,11 +1,11 @@
 //! The coordination logic of a Kafka broker, as pure state machines to embed.
 //!
-//! The host is a broker. It owns sockets, files, threads and clocks, and calls plain methods; the
-//! crate decides. Everything that a decision depends on is an argument: the request, the time
-//! ([`Monotonic`], [`Timestamp`]), a source of randomness ([`Random`]), and what the host knows of
-//! the cluster ([`metadata`]). Equal inputs give equal outputs. Responses and bytes are those of
-//! Apache Kafka 4.4.0. Where the crate differs on purpose, the docs have a *Deviation* note with
-//! the reason.
+//! The *host* is the broker that embeds this crate. It owns sockets, files, threads and clocks, and
+//! calls plain methods; the crate makes the decisions. Everything that a decision depends on is an
+//! argument: the request, the time ([`Monotonic`], [`Timestamp`]), a source of randomness
+//! ([`Random`]), and the cluster [`metadata`]. Equal inputs give equal outputs. Responses and
+//! encoded bytes match Apache Kafka 4.4.0. Where the crate differs on purpose, the docs have a
+//! *Deviation* note with the reason.
 //!
 //! # Where to start
 //!
@@ -43,21 +43,21 @@
     doc = "| [`wire`] | converts to and from the messages of the crate `kafka-protocol`, and validates lengths first |"
 )]
 //!
-//! # How calls are shaped
+//! # Calling conventions
 //!
 //! 1. **Query**: a method on `&self` that returns a value.
-//! 2. **Decide, then commit**: where the host does one I/O between a decision and its effect. A log
-//!    validates a batch, writes it, and commits the append ([`producer`]). The host begins a fetch,
-//!    reads its logs, and finishes the fetch ([`fetch`]). The crate decides on a refresh of a
-//!    group's metadata, and the host writes the group's record and commits the refresh ([`group`]).
-//!    The decision is an owned value that may be sent to another thread. Dropping it changes
-//!    nothing, except that a fetch session keeps the partitions that the request listed
+//! 2. **Decide, then commit**: where the host does one I/O between a decision and its state change.
+//!    A log validates a batch, writes it, and commits the append ([`producer`]). The host begins a
+//!    fetch, reads its logs, and finishes the fetch ([`fetch`]). The crate decides on a refresh of
+//!    a group's metadata, and the host writes the group's record and commits the refresh
+//!    ([`group`]). The decision is an owned value that may be sent to another thread. Dropping it
+//!    changes nothing, except that a fetch session keeps the partitions that the request listed
 //!    ([`fetch::FetchContext`]).
 //! 3. **Effects**: where several I/Os have to happen in an order. The host passes in requests, the
-//!    time and the outcomes of I/O. After each call it polls effects, and executes them in their
-//!    order ([`kraft::Replica`], [`group::GroupCoordinator`], [`transaction`], [`topology`]). A
-//!    coordinator's response to a request with a [`RequestId`] is always an effect, even an
-//!    immediate error.
+//!    time and the outcomes of I/O. After each call it polls effects (actions such as writing
+//!    records or sending a response), and executes them in their order ([`kraft::Replica`],
+//!    [`group::GroupCoordinator`], [`transaction`], [`topology`]). A coordinator's response to a
+//!    request with a [`RequestId`] is always an effect, even an immediate error.
 //!
 //! A call that is rejected changes nothing. No input from a peer, a file or metadata causes a panic
 //! or an overflow, or takes memory without a bound. Fetch sessions take up to 12 times the bytes of

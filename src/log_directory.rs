@@ -22,11 +22,11 @@ use uuid::Uuid;
 pub struct LogDirectoryId([u8; 16]);
 
 impl LogDirectoryId {
-    /// The directory of a replica that was created before `metadata.version` had directories.
+    /// The directory id of a replica that was created before `metadata.version` supported JBOD.
     pub const MIGRATING: Self = Self::from_u128(0);
-    /// The directory of a replica whose broker has not assigned one yet.
+    /// The directory id of a replica that its broker has not assigned to a log directory yet.
     pub const UNASSIGNED: Self = Self::from_u128(1);
-    /// The directory of a replica whose broker cannot find it.
+    /// The directory id of a replica in an unknown offline log directory.
     pub const LOST: Self = Self::from_u128(2);
 
     /// The id with these 128 bits, most significant half first.

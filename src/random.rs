@@ -86,7 +86,7 @@ impl SeededRandom {
         Self { state: seed }
     }
 
-    // SplitMix64: a counter with a stride, mixed.
+    // SplitMix64: advance the state by a constant, then mix its bits.
     const fn next_word(&mut self) -> u64 {
         self.state = self.state.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut word = self.state;

@@ -79,7 +79,7 @@ impl<T> Slab<T> {
         self.slots.len()
     }
 
-    /// The memory that no entry uses. O(1).
+    /// The allocated bytes that no entry uses. O(1).
     pub(crate) const fn spare_bytes(&self) -> usize {
         (self.slots.capacity() - self.slots.len() + self.free.len()) * size_of::<Option<T>>()
             + self.free.capacity() * size_of::<u32>()
@@ -143,7 +143,7 @@ impl<T: Named<N>, N: AsRef<[u8]> + ?Sized> Registry<T, N> {
         self.entries.slots.len() - self.entries.free.len()
     }
 
-    /// The memory of the table, without what its entries keep on the heap. O(1).
+    /// The table's size in bytes, excluding the heap allocations of its entries. O(1).
     pub(crate) fn table_bytes(&self) -> usize {
         self.used_bytes() + self.spare_bytes()
     }

@@ -1,7 +1,7 @@
 //! Stable sorting for paths that are not hot.
 //!
-//! Each call of a slice's `sort_*` compiles a copy of the whole algorithm for its closure, and so
-//! does each `collect` into a `BTreeMap` or `BTreeSet`. These functions share one copy. The price
+//! Each call site of a slice's `sort_*` compiles a copy of the whole algorithm for its closure, and
+//! so does each `collect` into a `BTreeMap` or `BTreeSet`. These functions share one copy. The cost
 //! is an indirect call for each comparison, and an allocation if the items are not sorted yet.
 
 use alloc::vec::Vec;

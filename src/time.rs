@@ -10,8 +10,8 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 /// A point on the host's monotonic clock, in milliseconds from any fixed origin.
 ///
-/// It means nothing outside of the process that took it. A clock that goes back is harmless:
-/// differences are clamped to zero.
+/// It is meaningful only in the process that read the clock. A clock that goes backwards is
+/// harmless: differences are clamped to zero.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Monotonic(i64);
@@ -75,10 +75,10 @@ const fn millis_between(earlier: i64, later: i64) -> i64 {
 
 /// A host's source of time, so that a test can substitute another clock.
 pub trait Clock {
-    /// Now, on the monotonic clock.
+    /// Returns the current time on the monotonic clock.
     fn monotonic(&self) -> Monotonic;
 
-    /// Now, on the wall clock.
+    /// Returns the current wall-clock time.
     fn timestamp(&self) -> Timestamp;
 }
 

@@ -167,7 +167,7 @@ impl TopicName {
     /// The maximum length of a valid name, in bytes.
     pub const MAX_LEN: usize = 249;
 
-    /// Checks that Kafka would create a topic with this name. Kafka: `Topic.validate`. O(length).
+    /// Checks that this is a legal topic name. Kafka: `Topic.validate`. O(length).
     ///
     /// ```
     /// use kafka_coordination::{TopicName, TopicNameError};
@@ -284,7 +284,7 @@ pub(crate) fn is_internal(name: &str) -> bool {
     matches!(name, "__consumer_offsets" | "__transaction_state" | "__share_group_state")
 }
 
-/// Whether Kafka would create a topic with this name.
+/// Whether this is a legal topic name.
 pub(crate) fn is_valid_name(name: &str) -> bool {
     TopicName::validate(name).is_ok()
 }

@@ -37,7 +37,7 @@ use crate::time::Monotonic;
 pub struct FetchCache {
     pub(super) config: CacheConfig,
     pub(super) sessions: Sessions,
-    /// Empty unless the host marks changes.
+    /// The sessions that contain each topic. Empty without change tracking.
     pub(super) watch_index: WatchIndex,
     /// The number of calls to [`mark_all`](Self::mark_all).
     pub(super) mark_all_count: u64,
@@ -255,8 +255,8 @@ impl FetchCache {
     ///
     /// The response includes partitions in the order of the reads, and only partitions of the
     /// context. A full fetch with epoch 0 creates a session with the partitions that were read, in
-    /// the same order, and evicts at most one other session. If there is no room, the session id is
-    /// 0 and the response is still complete.
+    /// the same order, and evicts at most one other session. If no session can be evicted from a
+    /// full shard, or a limit is reached, the session id is 0 and the response is still complete.
     ///
     /// O(reads). For a new session O(partitions in the request), and amortised O(log sessions +
     /// topics of the evicted session).

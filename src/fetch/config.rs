@@ -21,7 +21,8 @@ pub struct CacheConfig {
     pub(super) limits: Limits,
 }
 
-/// The limits that Kafka does not have. The `detached_*` limits apply per shard.
+/// The limits that Kafka does not have. The `detached_*` limits apply per shard, to removed
+/// sessions that still have a pending fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Limits {
     pub(super) session_partitions: u32,
@@ -36,9 +37,10 @@ pub(super) struct Limits {
 /// Whether the host reports partition changes to the cache, so that fetches can skip unchanged
 /// partitions.
 ///
-/// With change tracking a partition of a session is in one of these states. A `Clean`
-/// partition is skipped by fetches; [`FetchCache::quiet_at`](super::FetchCache::quiet_at) calls it
-/// quiet. A `CleanListed` partition becomes `Clean` when a visit skips it.
+/// With change tracking a partition of a session is in one of these states. A `Clean` partition is
+/// skipped by fetches; [`FetchCache::quiet_at`](super::FetchCache::quiet_at) calls it quiet. A
+/// `CleanListed` partition has nothing to report but is still in the list of partitions to visit.
+/// It becomes `Clean` when a visit skips it.
 ///
 #[doc = include_str!("../../docs/pictures/tracked_partitions.svg")]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]

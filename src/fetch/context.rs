@@ -202,7 +202,8 @@ impl Uncached {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct FetchPartition<'a> {
-    /// The argument of [`PartitionRead::new`](super::PartitionRead::new).
+    /// The partition's handle in this fetch. Pass it to
+    /// [`PartitionRead::new`](super::PartitionRead::new).
     pub slot: Slot,
     /// The topic id; zero if the request uses topic names.
     pub topic_id: TopicId,

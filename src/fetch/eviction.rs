@@ -124,6 +124,7 @@ pub(super) struct EvictionKey {
     /// The session's timestamp in the order by last use.
     used: Monotonic,
     size: u32,
+    /// Whether the session's age exceeded the eviction threshold at its last use.
     is_old: bool,
     is_privileged: bool,
 }

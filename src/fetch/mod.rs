@@ -6,10 +6,10 @@
 //! only the partitions that have changed.
 //!
 //! Start at [`FetchCache`], the broker's side. [`FetcherSession`] is the side of a consumer or a
-//! follower. Both types handle Fetch v4 to v18; below v7 there are no sessions. A broker that
-//! decodes its requests with the crate `kafka-protocol` finds the conversions in the module
-//! `wire::fetch`. For a broker with its own wire types, [`FetchRequest::with_lists`] has an
-//! example.
+//! follower. Both types handle Fetch v4 to v18; below v7 there are no sessions. If the host (the
+//! broker that embeds this crate) decodes its requests with the crate `kafka-protocol`, it finds
+//! the conversions in the module `wire::fetch`. For a host with its own wire types,
+//! [`FetchRequest::with_lists`] has an example.
 //!
 //! # Vocabulary
 //!

@@ -220,7 +220,7 @@ pub struct FetchAnswer {
     pub session_id: i32,
     /// How long the fetcher is throttled, in milliseconds.
     pub throttle_time_ms: i32,
-    /// The session that was evicted to make room for the new session.
+    /// The session that was evicted for the new session.
     pub evicted: Option<Evicted>,
 }
 

@@ -41,7 +41,7 @@ pub(super) struct Session {
     pub(super) uses_topic_ids: bool,
     /// Whether there may be unresolved topics.
     pub(super) has_unresolved_topics: bool,
-    /// `None` if the host does not mark changes.
+    /// The partitions that the next fetch visits. `None` without change tracking.
     pub(super) visits: Option<VisitList>,
     pub(super) table: Box<PartitionTable>,
     /// Whether a consumer or a follower created the session. A follower's session is privileged.

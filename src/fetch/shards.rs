@@ -201,7 +201,7 @@ pub(super) enum Removal {
 }
 
 impl FetchCache {
-    /// Finishes a full fetch: creates the session that it asks for, if there is room.
+    /// Finishes a full fetch: creates the session that it asks for, if the cache's limits allow it.
     pub(super) fn create(
         &mut self,
         mut new: NewSession,

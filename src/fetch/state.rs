@@ -62,7 +62,7 @@ pub struct SessionState {
     /// Whether the next fetch visits all partitions. Always `true` without change tracking.
     pub visits_all: bool,
     /// The time of the last request that skipped the quiet partitions, which are unchanged and have
-    /// nothing to report. `None` if there is no such time.
+    /// nothing to report. `None` if no request has skipped them since the last full visit.
     pub quiet_at: Option<Monotonic>,
     /// The partitions in the order of the session.
     pub partitions: Vec<CachedPartition>,

@@ -13,7 +13,7 @@ use super::table::{NIL, as_u32};
 use crate::metadata::TopicNames;
 use crate::topic::{TopicId, TopicName};
 
-/// The topic is not in the index of watched topics.
+/// The value of `Topic::watch` for a topic that is not in the index of watched topics.
 pub(super) const UNWATCHED: u32 = NIL;
 
 /// Up to this many topics are searched linearly, without a hash table.
@@ -32,7 +32,7 @@ pub(super) struct Topic {
     pub(super) partitions: u32,
     /// Whether the topic is in the list of unresolved topics.
     is_listed: bool,
-    /// The key of the topic's watcher.
+    /// The key of the topic's entry in the index of watched topics, or `UNWATCHED`.
     pub(super) watch: u32,
     /// The run that holds most of the partitions. All topics with the same id have the same run.
     pub(super) run: Run,

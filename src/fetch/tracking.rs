@@ -50,7 +50,7 @@ pub(super) struct VisitList {
     /// The slots of all partitions that are not `Clean`, without duplicates. Some slots may have
     /// been freed since they were added. After a visit the slots are in the order of the session.
     slots: Vec<u32>,
-    /// `Due` or `Marked` if the next fetch visits all partitions, listed or not; else `Clean`.
+    /// `Due` or `Marked` if the next fetch visits all partitions, listed or not; otherwise `Clean`.
     full_visit: TrackingState,
     /// The time of the last request that skipped the clean partitions. `None` until there is such a
     /// request, and after the response to a full visit. The public API calls it `quiet_at`.

@@ -266,7 +266,7 @@ pub(super) struct StagedProducer {
     pub(super) verification_guard: Option<Guard>,
 }
 
-/// The capacity of a list that a [`StagingBuffer`] keeps for the next append.
+/// The capacity that each list of a [`StagingBuffer`] retains for the next append.
 const RETAINED_CAPACITY: usize = 1024;
 
 impl StagingBuffer {

@@ -32,7 +32,7 @@ pub(super) const NO_OFFSET: i64 = -1;
 #[repr(C)]
 #[doc(alias = "ProducerStateEntry")]
 pub struct ProducerEntry {
-    // The epoch is read first, and then the fields that identify a retry.
+    // In access order: validation reads the epoch first, then the fields that identify a duplicate.
     epoch: i16,
     coordinator_epoch: i32,
     window: BatchWindow,

@@ -73,8 +73,9 @@ impl ProducerStates {
         (self.table.len() + new).saturating_sub(self.config.producers_max as usize)
     }
 
-    /// Evicts producers to make room for `new` more. A producer with an open transaction stays.
-    /// Amortised O(log n) per producer, however many transactions are open.
+    /// Evicts producers so that `new` more fit within the limit. A producer with an open
+    /// transaction is never evicted. Amortised O(log n) per producer, however many transactions are
+    /// open.
     pub(super) fn evict_for(&mut self, new: usize) {
         let excess = self.excess(new);
         if excess == 0 {

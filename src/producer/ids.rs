@@ -91,9 +91,9 @@ pub struct ProducerIds {
     current: Option<ProducerIdBlock>,
     next_id: i64,
     next: Option<ProducerIdBlock>,
-    /// A block was requested, and is not in use yet.
+    /// Whether a block was requested and is not in use yet.
     is_requesting: bool,
-    /// The host must send the block request now.
+    /// Whether the host has yet to send the block request.
     must_request: bool,
     /// No block is requested before this time.
     backoff_until: Option<Monotonic>,

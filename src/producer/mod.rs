@@ -1,10 +1,11 @@
 //! Idempotent and transactional producers (KIP-98): the producer state of a partition's log.
 //!
-//! Start at [`ProducerStates`]. Each partition log has one instance, on leaders and followers. It
-//! decides whether a batch is new, a duplicate, or invalid because of a sequence gap, a fenced
-//! epoch or an unverified transaction. It tracks the open transactions, which determine the last
-//! stable offset. It expires idle producers. After a restart it is rebuilt from a snapshot, in
-//! Kafka's file format, and from the log after the snapshot.
+//! Start at [`ProducerStates`]. The host (the broker that embeds this crate) keeps one instance for
+//! each partition log, on leaders and followers. The instance decides whether a batch is new, a
+//! duplicate, or invalid because of a sequence gap, a fenced epoch or an unverified transaction. It
+//! tracks the open transactions, which determine the last stable offset. It expires idle producers.
+//! After a restart it is rebuilt from a snapshot, in Kafka's file format, and from the log after
+//! the snapshot.
 //!
 //! # Vocabulary
 //!

@@ -142,8 +142,8 @@ impl ProducerStates {
         self.snapshots.set_last_taken(self.snapshots.latest().unwrap_or(offset));
     }
 
-    /// Handles a truncation of the log to the range from `log_start` to `log_end`, exclusive.
-    /// `log_end` is not above the high watermark.
+    /// Handles a truncation of the log to the range from `log_start` to `log_end`, exclusive. As in
+    /// Kafka, `log_end` is assumed not to be above the high watermark.
     ///
     /// Snapshots outside of the log or at `log_start` are dropped. If the map end offset equals
     /// `log_end`, the producer state is kept. Otherwise it is cleared: load a snapshot, and replay

@@ -24,7 +24,7 @@ use crate::time::Timestamp;
 
 /// The producer state of a partition's log: Kafka's `ProducerStateManager`.
 ///
-/// The [module](super) shows an append.
+/// The [module docs](super) have an example of an append.
 #[derive(Debug)]
 #[doc(alias = "ProducerStateManager")]
 pub struct ProducerStates {

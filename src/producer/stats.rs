@@ -24,8 +24,8 @@ pub struct ProducerStats {
 impl ProducerStates {
     /// Returns the gauges. O(1).
     pub fn stats(&self) -> ProducerStats {
-        /// The size of a producer id, with its entries in the hash table and in the expiration
-        /// order.
+        /// The estimated overhead per item: its key, its hash table entry and its expiration
+        /// timestamp.
         const KEY_BYTES: usize = 40;
         let producers = self.table.len();
         let ongoing_transactions = self.transactions.ongoing_count();

@@ -105,7 +105,7 @@ impl ProducerTable {
         Some((&mut slot.entry, timestamp))
     }
 
-    /// Adds a producer. Returns `false` if it is there already.
+    /// Adds a producer. Returns `false` if the table already contains its id.
     #[inline]
     pub(super) fn insert(
         &mut self,

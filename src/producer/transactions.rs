@@ -93,8 +93,9 @@ impl ProducerStates {
         self.transactions.next_unconfirmed()
     }
 
-    /// Completes the transaction of [`next_completed`](Self::next_completed): it becomes stable
-    /// when its marker is replicated. O(log n) in the ongoing transactions.
+    /// Confirms the transaction that [`next_completed`](Self::next_completed) returned. The
+    /// transaction becomes stable when its marker is replicated. O(log n) in the ongoing
+    /// transactions.
     #[doc(alias = "completeTxn")]
     pub fn confirm_completed(&mut self) {
         self.transactions.confirm_oldest();

@@ -406,8 +406,8 @@ impl FetcherSession {
     fn link_dropped(&mut self) {
         for position in 0..self.dropped.len() {
             let Some(&dropped) = self.dropped.get(position) else { return };
-            // There are at most twice as many dropped partitions as entries, but the relevant
-            // indexes fit into 32 bits: see `PendingChange`.
+            // An entry is dropped at most once per request, and the number of entries fits into 32
+            // bits: see `PendingChange`.
             let index = u32::try_from(position).unwrap_or(NO_SLOT);
             let previous = self.topics.record_dropped(dropped.topic, index);
             let (earlier, later) = self.dropped.split_at_mut(position);

@@ -81,7 +81,8 @@ impl<'a> FetchPlan<'a> {
         if self.can_use_topic_ids { latest } else { latest.min(FIRST_VERSION_WITH_TOPIC_IDS - 1) }
     }
 
-    /// Whether the session is empty and nothing is forgotten. A follower sends no such request.
+    /// Whether the session is empty and the request forgets no partition. A follower does not send
+    /// such a request.
     pub fn is_empty(&self) -> bool {
         self.session.order.is_empty() && self.session.forgotten_count == 0
     }

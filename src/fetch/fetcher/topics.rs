@@ -130,7 +130,7 @@ fn is_same(one: &str, other: &str) -> bool {
         }
 }
 
-/// The number of unused ids that is tolerated without a clean-up.
+/// The number of unused ids that are kept before `KnownIds::begin` considers removing them.
 const SPARE_IDS: usize = 16;
 
 /// A topic id, with its topic in the last finished builder and in the builder in progress.
