@@ -95,7 +95,7 @@ impl ProducerStates {
             count += 1;
         }
         if count > 0 {
-            debug!(count, max, "producers forgotten for new ones");
+            debug!(count, max, "producers evicted at the producer limit");
             self.revision += 1;
         }
     }
