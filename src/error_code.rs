@@ -400,20 +400,20 @@ mod tests {
     use alloc::vec::Vec;
 
     #[test]
-    fn the_table_has_every_number_from_minus_one_to_136_once() {
-        let numbers: Vec<i16> = ErrorCode::all().map(ErrorCode::code).collect();
-        assert_eq!(numbers, (-1..=136).collect::<Vec<_>>());
+    fn the_table_has_every_code_from_minus_one_to_136_once() {
+        let codes: Vec<i16> = ErrorCode::all().map(ErrorCode::code).collect();
+        assert_eq!(codes, (-1..=136).collect::<Vec<_>>());
     }
 
     #[test]
-    fn numbers_that_kafka_does_not_define_have_no_code() {
-        for number in [i16::MIN, -2, 137, i16::MAX] {
-            assert_eq!(ErrorCode::from_code(number), None);
+    fn from_code_returns_none_for_undefined_codes() {
+        for code in [i16::MIN, -2, 137, i16::MAX] {
+            assert_eq!(ErrorCode::from_code(code), None);
         }
     }
 
     #[test]
-    fn number_and_name_lead_back_to_the_code() {
+    fn codes_and_names_round_trip() {
         for code in ErrorCode::all() {
             assert_eq!(ErrorCode::from_code(code.code()), Some(code));
             assert_eq!(ErrorCode::from_name(code.name()), Some(code));
@@ -438,7 +438,7 @@ mod tests {
     }
 
     #[test]
-    fn retriable_are_the_codes_whose_exception_is_retriable_in_the_java_client() {
+    fn retriable_codes_match_the_java_client() {
         let retriable: Vec<i16> =
             ErrorCode::all().filter(|code| code.is_retriable()).map(ErrorCode::code).collect();
         let expected = [

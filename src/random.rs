@@ -119,24 +119,24 @@ mod tests {
     use alloc::vec::Vec;
 
     /// Returns its samples in order, then repeats the last sample.
-    struct Script {
-        draws: Vec<u32>,
-        drawn: usize,
+    struct ScriptedRng {
+        samples: Vec<u32>,
+        calls: usize,
     }
 
-    impl Script {
-        fn new(draws: impl Into<Vec<u32>>) -> Self {
-            Self { draws: draws.into(), drawn: 0 }
+    impl ScriptedRng {
+        fn new(samples: impl Into<Vec<u32>>) -> Self {
+            Self { samples: samples.into(), calls: 0 }
         }
     }
 
-    impl TryRng for Script {
+    impl TryRng for ScriptedRng {
         type Error = Infallible;
 
         fn try_next_u32(&mut self) -> Result<u32, Infallible> {
-            let draw = self.draws[self.drawn.min(self.draws.len() - 1)];
-            self.drawn += 1;
-            Ok(draw)
+            let sample = self.samples[self.calls.min(self.samples.len() - 1)];
+            self.calls += 1;
+            Ok(sample)
         }
 
         fn try_next_u64(&mut self) -> Result<u64, Infallible> {
@@ -148,7 +148,7 @@ mod tests {
         }
     }
 
-    fn below(rng: &mut Script, bound: u32) -> u32 {
+    fn below(rng: &mut ScriptedRng, bound: u32) -> u32 {
         Random::below(rng, NonZeroU32::new(bound).unwrap())
     }
 
@@ -158,11 +158,11 @@ mod tests {
         let remainder = (1 << 32) % bound;
         let first = (number << 32).div_ceil(bound);
         let after = ((number + 1) << 32).div_ceil(bound);
-        (first..after).filter(|draw| (draw * bound) % (1 << 32) >= remainder).count() as u64
+        (first..after).filter(|sample| (sample * bound) % (1 << 32) >= remainder).count() as u64
     }
 
     #[test]
-    fn each_number_has_the_same_count_of_draws() {
+    fn each_result_has_the_same_number_of_accepted_samples() {
         for bound in [3_u64 << 20, (1 << 31) + 1, u64::from(u32::MAX)] {
             let share = (1 << 32) / bound;
             for number in [0, 1, bound / 2, bound - 1] {
@@ -172,43 +172,43 @@ mod tests {
     }
 
     #[test]
-    fn a_draw_is_rejected_exactly_as_the_count_predicts() {
+    fn a_sample_is_rejected_only_if_it_falls_in_the_remainder() {
         let bound = (1_u64 << 31) + 1;
         let remainder = (1_u64 << 32) % bound;
-        for draw in [0, 1, 2, 3, 1 << 30, 1 << 31, u32::MAX - 1, u32::MAX] {
-            let mut rng = Script::new([draw, 5]);
+        for sample in [0, 1, 2, 3, 1 << 30, 1 << 31, u32::MAX - 1, u32::MAX] {
+            let mut rng = ScriptedRng::new([sample, 5]);
             below(&mut rng, u32::try_from(bound).unwrap());
-            let accepted = (u64::from(draw) * bound) % (1 << 32) >= remainder;
-            assert_eq!(rng.drawn == 1, accepted, "draw {draw}");
+            let accepted = (u64::from(sample) * bound) % (1 << 32) >= remainder;
+            assert_eq!(rng.calls == 1, accepted, "sample {sample}");
         }
     }
 
     #[test]
-    fn a_rejected_draw_is_repeated() {
+    fn a_rejected_sample_is_replaced_by_the_next_sample() {
         // 2^32 divided by 3 leaves a remainder of 1, so sample 0 is rejected.
-        let mut rng = Script::new([0, u32::MAX]);
+        let mut rng = ScriptedRng::new([0, u32::MAX]);
         assert_eq!(below(&mut rng, 3), 2);
-        assert_eq!(rng.drawn, 2);
+        assert_eq!(rng.calls, 2);
     }
 
     #[test]
     fn the_edges_of_the_range_are_reached() {
-        assert_eq!(below(&mut Script::new([u32::MAX]), 1), 0);
-        assert_eq!(below(&mut Script::new([u32::MAX]), u32::MAX), u32::MAX - 1);
-        assert_eq!(below(&mut Script::new([1, 0]), u32::MAX), 0);
-        assert_eq!(below(&mut Script::new([u32::MAX]), 1 << 31), (1 << 31) - 1);
+        assert_eq!(below(&mut ScriptedRng::new([u32::MAX]), 1), 0);
+        assert_eq!(below(&mut ScriptedRng::new([u32::MAX]), u32::MAX), u32::MAX - 1);
+        assert_eq!(below(&mut ScriptedRng::new([1, 0]), u32::MAX), 0);
+        assert_eq!(below(&mut ScriptedRng::new([u32::MAX]), 1 << 31), (1 << 31) - 1);
     }
 
     #[test]
     fn a_generator_that_is_always_rejected_does_not_loop() {
-        let mut rng = Script::new([0]);
+        let mut rng = ScriptedRng::new([0]);
         assert_eq!(below(&mut rng, 3), 0);
-        assert_eq!(rng.drawn, 64);
+        assert_eq!(rng.calls, 64);
     }
 
     #[test]
-    fn the_same_seed_gives_the_same_numbers_through_a_reference() {
-        let mut rng = Script::new(vec![1 << 31]);
+    fn references_and_trait_objects_implement_random() {
+        let mut rng = ScriptedRng::new(vec![1 << 31]);
         assert_eq!(Random::below(&mut &mut rng, NonZeroU32::new(10).unwrap()), 5);
         let mut object: &mut dyn Random = &mut rng;
         assert_eq!(Random::below(&mut object, NonZeroU32::new(10).unwrap()), 5);

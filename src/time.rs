@@ -185,7 +185,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn differences_are_clamped_to_what_a_signed_number_of_milliseconds_holds() {
+    fn millis_since_is_clamped_between_zero_and_i64_max() {
         let (first, last) = (Monotonic(i64::MIN), Monotonic(i64::MAX));
         assert_eq!(Monotonic(12).millis_since(Monotonic(-3)), 15);
         assert_eq!(Monotonic(-3).millis_since(Monotonic(12)), 0);
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn sums_stay_within_range() {
+    fn addition_saturates() {
         assert_eq!(Monotonic(1).saturating_add(2), Monotonic(3));
         assert_eq!(Monotonic(1).saturating_add(i64::MAX), Monotonic(i64::MAX));
         assert_eq!(Timestamp(-2).saturating_add(i64::MIN), Timestamp(i64::MIN));

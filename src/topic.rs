@@ -86,8 +86,8 @@ impl From<TopicId> for Uuid {
 /// Writes Kafka's form: [`TEXT_LEN`](Self::TEXT_LEN) characters of URL-safe base64.
 impl fmt::Display for TopicId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let text = base64_id::encode(self.as_u128());
-        f.pad(core::str::from_utf8(&text).unwrap_or_default())
+        let string = base64_id::encode(self.as_u128());
+        f.pad(core::str::from_utf8(&string).unwrap_or_default())
     }
 }
 
@@ -124,10 +124,10 @@ pub enum ParseTopicIdError {
 impl FromStr for TopicId {
     type Err = ParseTopicIdError;
 
-    fn from_str(text: &str) -> Result<Self, ParseTopicIdError> {
-        let characters = text.as_bytes().try_into();
+    fn from_str(string: &str) -> Result<Self, ParseTopicIdError> {
+        let characters = string.as_bytes().try_into();
         let characters =
-            characters.map_err(|_| ParseTopicIdError::Length { length: text.len() })?;
+            characters.map_err(|_| ParseTopicIdError::Length { length: string.len() })?;
         let id = base64_id::decode(characters).map_err(
             |base64_id::InvalidCharacter { byte, position }| ParseTopicIdError::Character {
                 byte,
@@ -377,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn strings_that_are_no_ids_are_refused() {
+    fn invalid_topic_id_strings_are_rejected() {
         let parse = str::parse::<TopicId>;
         assert_eq!(parse(""), Err(ParseTopicIdError::Length { length: 0 }));
         assert_eq!(
@@ -415,7 +415,7 @@ mod tests {
     }
 
     #[test]
-    fn no_half_of_an_id_takes_the_seed_out_of_its_hash() {
+    fn ids_that_contain_a_foldhash_constant_do_not_collide() {
         let constants = [0xc0ac_29b7_c97c_50dd_u64, 0x3f84_d5b5_b547_0917];
         for constant in constants.into_iter().flat_map(|word| [word, word.swap_bytes()]) {
             let hashes = |id: fn(u64, u64) -> Uuid| {
@@ -430,11 +430,11 @@ mod tests {
 
     #[test]
     fn cloning_a_name_shares_its_string() {
-        let text: Arc<str> = Arc::from("orders");
-        let name = TopicName::from(Arc::clone(&text));
+        let string: Arc<str> = Arc::from("orders");
+        let name = TopicName::from(Arc::clone(&string));
         let copy = name.clone();
-        assert_eq!(name.as_ptr(), text.as_ptr());
-        assert_eq!(copy.as_ptr(), text.as_ptr());
+        assert_eq!(name.as_ptr(), string.as_ptr());
+        assert_eq!(copy.as_ptr(), string.as_ptr());
     }
 
     #[test]
@@ -461,9 +461,9 @@ mod tests {
         }
 
         #[test]
-        fn a_parsed_string_is_formatted_unchanged(text in "[A-Za-z0-9_-]{22}") {
-            if let Ok(id) = text.parse::<TopicId>() {
-                prop_assert_eq!(id.to_string(), text);
+        fn a_parsed_string_is_formatted_unchanged(string in "[A-Za-z0-9_-]{22}") {
+            if let Ok(id) = string.parse::<TopicId>() {
+                prop_assert_eq!(id.to_string(), string);
             }
         }
     }

@@ -413,11 +413,11 @@ mod tests {
             partition: i32,
         },
         AddPartition {
-            which: usize,
+            choice: usize,
             partition: i32,
         },
         Remove {
-            which: usize,
+            choice: usize,
         },
     }
 
@@ -427,8 +427,8 @@ mod tests {
                 Operation::Insert { key, session, partition }
             }),
             (any::<usize>(), -2_i32..70)
-                .prop_map(|(which, partition)| Operation::AddPartition { which, partition }),
-            any::<usize>().prop_map(|which| Operation::Remove { which }),
+                .prop_map(|(choice, partition)| Operation::AddPartition { choice, partition }),
+            any::<usize>().prop_map(|choice| Operation::Remove { choice }),
         ]
     }
 
@@ -441,36 +441,36 @@ mod tests {
     }
 
     /// The expected watchers, by session and topic: topic key, watcher key and partitions.
-    type Listed = BTreeMap<(u32, u32), (u8, u32, BTreeSet<i32>)>;
+    type ExpectedWatchers = BTreeMap<(u32, u32), (u8, u32, BTreeSet<i32>)>;
 
-    fn nth(listed: &Listed, which: usize) -> Option<(u32, u32)> {
-        let at = which.checked_rem(listed.len())?;
-        listed.keys().copied().nth(at)
+    fn nth(expected: &ExpectedWatchers, choice: usize) -> Option<(u32, u32)> {
+        let at = choice.checked_rem(expected.len())?;
+        expected.keys().copied().nth(at)
     }
 
     proptest! {
         #[test]
-        fn a_mark_finds_each_topic_that_covers_its_partition_once(
+        fn lookup_returns_each_watcher_whose_filter_matches_the_partition_once(
             operations in proptest::collection::vec(operation(), 1..80),
         ) {
             let mut index = WatchIndex::new(7);
-            let mut listed = Listed::new();
+            let mut expected = ExpectedWatchers::new();
             for (topic, operation) in (0..).zip(operations) {
                 match operation {
                     Operation::Insert { key: key_index, session, partition } => {
                         let watch = index.insert(key(key_index), session, topic, partition);
-                        let covered = BTreeSet::from([partition]);
-                        listed.insert((session, topic), (key_index, watch, covered));
+                        let partitions = BTreeSet::from([partition]);
+                        expected.insert((session, topic), (key_index, watch, partitions));
                     }
-                    Operation::AddPartition { which, partition } => {
-                        let Some(at) = nth(&listed, which) else { continue };
-                        let (_, watch, covered) = listed.get_mut(&at).unwrap();
+                    Operation::AddPartition { choice, partition } => {
+                        let Some(at) = nth(&expected, choice) else { continue };
+                        let (_, watch, partitions) = expected.get_mut(&at).unwrap();
                         index.add_partition(*watch, partition);
-                        covered.insert(partition);
+                        partitions.insert(partition);
                     }
-                    Operation::Remove { which } => {
-                        let Some(at) = nth(&listed, which) else { continue };
-                        let (key_index, watch, _) = listed.remove(&at).unwrap();
+                    Operation::Remove { choice } => {
+                        let Some(at) = nth(&expected, choice) else { continue };
+                        let (key_index, watch, _) = expected.remove(&at).unwrap();
                         index.remove(watch, &key(key_index));
                     }
                 }
@@ -483,11 +483,11 @@ mod tests {
                     let found: Vec<_> = found.collect();
                     let distinct: BTreeSet<_> = found.iter().copied().collect();
                     prop_assert_eq!(found.len(), distinct.len());
-                    for (at, (key, _, covered)) in &listed {
-                        let may_cover = covered.iter().any(|it| it & 63 == partition & 63);
-                        prop_assert_eq!(distinct.contains(at), *key == key_index && may_cover);
+                    for (at, (key, _, partitions)) in &expected {
+                        let may_contain = partitions.iter().any(|it| it & 63 == partition & 63);
+                        prop_assert_eq!(distinct.contains(at), *key == key_index && may_contain);
                     }
-                    prop_assert!(distinct.iter().all(|at| listed.contains_key(at)));
+                    prop_assert!(distinct.iter().all(|at| expected.contains_key(at)));
                 }
             }
         }

@@ -126,40 +126,40 @@ mod tests {
 
     proptest! {
         #[test]
-        fn slots_keep_their_order_through_holes_and_packing(
+        fn slots_keep_their_order_through_removals_and_compaction(
             first_position: u32,
             operations in proptest::collection::vec((0_u8..8, any::<usize>()), 1..200),
         ) {
             let mut order = Order { slots: Vec::new(), leading_holes: 0, first_position };
             let mut positions = BTreeMap::new();
-            let mut plain: Vec<u32> = Vec::new();
-            for (next, (operation, which)) in (0_u32..).zip(operations) {
-                let at = which.checked_rem(plain.len());
+            let mut model: Vec<u32> = Vec::new();
+            for (next, (operation, choice)) in (0_u32..).zip(operations) {
+                let at = choice.checked_rem(model.len());
                 match (operation, at) {
                     (0..3, _) => {
-                        plain.push(next);
+                        model.push(next);
                         prop_assert_eq!(order.end(), order.push(Slot(next)));
                         positions.insert(next, order.end().wrapping_sub(1));
                     }
                     (3..5, Some(at)) => {
-                        order.remove(positions.remove(&plain.remove(at)).unwrap());
+                        order.remove(positions.remove(&model.remove(at)).unwrap());
                     }
                     (5..7, Some(at)) => {
-                        let slot = plain.remove(at);
-                        plain.push(slot);
+                        let slot = model.remove(at);
+                        model.push(slot);
                         let position = order.push(Slot(slot));
                         order.remove(positions.insert(slot, position).unwrap());
                     }
                     _ => {
-                        order.remove_holes(plain.len(), |slot, position| {
+                        order.remove_holes(model.len(), |slot, position| {
                             positions.insert(slot.0, position);
                         });
-                        prop_assert!(order.slots.len() <= 2 * plain.len() + SPARE_HOLES);
+                        prop_assert!(order.slots.len() <= 2 * model.len() + SPARE_HOLES);
                     }
                 }
                 let slots: Vec<u32> = order.iter().map(|slot| slot.0).collect();
-                prop_assert_eq!(&slots, &plain);
-                prop_assert!(plain.is_sorted_by_key(|slot| order.rank(positions[slot])));
+                prop_assert_eq!(&slots, &model);
+                prop_assert!(model.is_sorted_by_key(|slot| order.rank(positions[slot])));
             }
         }
     }

@@ -367,20 +367,20 @@ mod tests {
             factor in prop_oneof![Just(1), Just(1 << 25)],
         ) {
             let mut ids = SessionIds::default();
-            let mut plain = BTreeMap::new();
+            let mut model = BTreeMap::new();
             for (key, (id, is_new)) in (0_u32..).zip(operations) {
                 let id = id * factor;
-                if is_new && !plain.contains_key(&id) {
+                if is_new && !model.contains_key(&id) {
                     ids.insert(id, key);
-                    plain.insert(id, key);
-                } else if plain.remove(&id).is_some() {
+                    model.insert(id, key);
+                } else if model.remove(&id).is_some() {
                     ids.remove(id);
                 }
                 for id in (0..60).chain([-1, i32::MIN]).map(|id: i32| id.wrapping_mul(factor)) {
-                    prop_assert_eq!(ids.find(id), plain.get(&id).copied());
+                    prop_assert_eq!(ids.find(id), model.get(&id).copied());
                 }
-                prop_assert_eq!(ids.len, plain.len());
-                prop_assert!(ids.cells.len() > plain.len() || plain.is_empty());
+                prop_assert_eq!(ids.len, model.len());
+                prop_assert!(ids.cells.len() > model.len() || model.is_empty());
             }
         }
     }

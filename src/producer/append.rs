@@ -8,7 +8,7 @@ use hashbrown::HashMap;
 
 use super::batch::{Content, EndMarker, MarkerKind, Origin, Position, ProducerBatch};
 use super::entry::{ProducerEntry, TransactionChange};
-use super::judge::{ProducerAppendError, ProducerVerdict};
+use super::validation::{ProducerAppendError, ProducerVerdict};
 use super::states::ProducerStates;
 use super::transactions::{CompletedTransaction, OngoingTransaction};
 use super::verification::Guard;
@@ -166,7 +166,7 @@ pub(super) struct PackedBatch {
 
 #[derive(Clone, Copy, Debug)]
 enum Kind {
-    Plain,
+    NonTransactional,
     Transactional,
     Marker(MarkerKind),
     EmptiedMarker,
@@ -184,7 +184,7 @@ impl PackedBatch {
     ) -> Self {
         let (kind, sequence_or_epoch, timestamp) = match batch.content {
             Content::Data { base_sequence, max_timestamp, is_transactional: false } => {
-                (Kind::Plain, base_sequence, max_timestamp)
+                (Kind::NonTransactional, base_sequence, max_timestamp)
             }
             Content::Data { base_sequence, max_timestamp, is_transactional: true } => {
                 (Kind::Transactional, base_sequence, max_timestamp)
@@ -229,7 +229,7 @@ impl PackedBatch {
             base_offset: self.base_offset,
             last_offset: self.last_offset,
             content: match self.kind {
-                Kind::Plain => data(false),
+                Kind::NonTransactional => data(false),
                 Kind::Transactional => data(true),
                 Kind::Marker(kind) => Content::Marker(EndMarker {
                     kind,

@@ -113,8 +113,8 @@ impl ProducerBatch {
     #[inline]
     pub(super) fn offset_delta(&self) -> Option<i32> {
         let delta = self.last_offset.checked_sub(self.base_offset)?;
-        let is_legal = self.base_offset >= 0 && self.last_offset < i64::MAX && delta >= 0;
-        i32::try_from(delta).ok().filter(|_| is_legal)
+        let is_valid = self.base_offset >= 0 && self.last_offset < i64::MAX && delta >= 0;
+        i32::try_from(delta).ok().filter(|_| is_valid)
     }
 
     /// Whether the batch belongs to a transaction, as data or as its marker.

@@ -4,7 +4,7 @@ use core::time::Duration;
 
 use thiserror::Error;
 
-use super::judge::{FirstSequence, Verify};
+use super::validation::{FirstSequence, Verify};
 use super::verification::Guard;
 
 /// The time from which a producer's age is counted.

@@ -188,8 +188,8 @@ impl ProducerEntry {
     /// staged entry into the committed entry. This happens only on a follower whose leader had lost
     /// its producer state.
     pub(super) fn stage_epoch(&mut self, batch: &ProducerBatch, committed: &Self) {
-        let is_emptied = matches!(batch.content, Content::EmptiedMarker { .. });
-        if self.epoch != batch.producer_epoch && !is_emptied {
+        let is_empty_marker = matches!(batch.content, Content::EmptiedMarker { .. });
+        if self.epoch != batch.producer_epoch && !is_empty_marker {
             self.set_epoch(batch.producer_epoch);
             if committed.epoch == self.epoch {
                 self.window = committed.window;
@@ -285,8 +285,8 @@ impl ProducerEntry {
             transaction: checked_field(reader.varlong("transaction")?, "transaction", NO_OFFSET)?,
         };
         let batches = reader.varlong("number of batches")?;
-        let is_possible = usize::try_from(batches).is_ok_and(|batches| batches <= WINDOW);
-        if !is_possible {
+        let is_valid = usize::try_from(batches).is_ok_and(|batches| batches <= WINDOW);
+        if !is_valid {
             let (field, value) = ("number of batches", batches);
             return Err(ProducerEntryError::Value { field, value });
         }

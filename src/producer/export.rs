@@ -212,9 +212,9 @@ impl ExportedProducers {
             }
             for batch in entry.window().iter() {
                 let last_offset = batch.last_offset;
-                let is_legal = batch.last_sequence >= -1
+                let is_valid = batch.last_sequence >= -1
                     && (0..=last_offset).contains(&i64::from(batch.offset_delta));
-                if !is_legal {
+                if !is_valid {
                     return Err(ProducerStateError::Batch { producer_id, last_offset });
                 }
             }
@@ -268,11 +268,11 @@ impl ExportedProducers {
         for &(producer_id, verification) in &self.verifications {
             let guard = verification.guard();
             let number = guard.number();
-            let is_legal = producer_id >= 0
+            let is_valid = producer_id >= 0
                 && number < self.next_guard.number()
                 && ids.insert(producer_id)
                 && guards.insert(number.cast_signed());
-            if !is_legal {
+            if !is_valid {
                 return Err(ProducerStateError::Verification { producer_id, guard: number });
             }
         }

@@ -220,7 +220,7 @@ mod tests {
         /// The hashes have few distinct values, so that they collide. They lie at both ends of the
         /// range, so that probing wraps around.
         #[test]
-        fn an_index_does_what_a_map_does(
+        fn index_matches_a_btree_map(
             steps in prop::collection::vec((0_u32..3, any::<bool>(), 0_u32..40), 0..300),
         ) {
             let hash_of = |slot: u32| match slot % 5 {

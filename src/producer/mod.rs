@@ -224,11 +224,11 @@ mod expiry;
 mod export;
 mod ids;
 mod index;
-mod judge;
+mod validation;
 mod recovery;
 mod snapshot;
 mod stats;
-mod support;
+mod transaction_support;
 mod table;
 mod transactions;
 mod verification;
@@ -249,7 +249,7 @@ pub use entry::{
 };
 pub use export::{ExportedProducers, ProducerRow, ProducerStateError};
 pub use ids::{InvalidProducerIdBlock, ProducerIdBlock, ProducerIds};
-pub use judge::{
+pub use validation::{
     Circumstances, FirstSequence, ProducerAppendError, ProducerVerdict, Verify, judge,
 };
 pub use recovery::{
@@ -261,7 +261,7 @@ pub use snapshot::{
 };
 pub use states::{CommitError, ProducerStates};
 pub use stats::ProducerStats;
-pub use support::TransactionSupport;
+pub use transaction_support::TransactionSupport;
 pub use transactions::{
     CompletedTransaction, OngoingTransaction, UnreplicatedTransaction, UnstableOffset,
 };
@@ -281,10 +281,10 @@ pub use export::ExportedProducers as PartitionState;
 pub use export::ProducerRow as ProducerState;
 #[doc(hidden)]
 #[deprecated(note = "renamed to `ProducerAppendError`")]
-pub use judge::ProducerAppendError as AppendError;
+pub use validation::ProducerAppendError as AppendError;
 #[doc(hidden)]
 #[deprecated(note = "renamed to `ProducerVerdict`")]
-pub use judge::ProducerVerdict as Verdict;
+pub use validation::ProducerVerdict as Verdict;
 #[doc(hidden)]
 #[deprecated(note = "renamed to `ProducerLoadError`")]
 pub use recovery::ProducerLoadError as LoadError;

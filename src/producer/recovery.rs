@@ -235,11 +235,11 @@ impl ProducerStates {
         }
         sort_by_key(&mut ongoing, |transaction| transaction.first_offset);
         let pairs = { ongoing.iter() }.zip(ongoing.iter().skip(1));
-        if let Some((twice, _)) =
+        if let Some((duplicate, _)) =
             { pairs }.find(|(one, next)| one.first_offset == next.first_offset)
         {
             return Err(ProducerLoadError::DuplicateTransaction {
-                first_offset: twice.first_offset,
+                first_offset: duplicate.first_offset,
             });
         }
         let expiry_cutoff = self.expiry_cutoff(now);
@@ -362,8 +362,8 @@ impl ProducerStates {
         let mut segments: Vec<_> = segments.into_iter().collect();
         sort(&mut segments);
         segments.dedup();
-        let trusts = missing == MissingSnapshots::Trust && self.snapshots().latest().is_none();
-        let phase = if trusts { Phase::WriteSnapshots(0) } else { Phase::Truncate };
+        let skips_replay = missing == MissingSnapshots::Trust && self.snapshots().latest().is_none();
+        let phase = if skips_replay { Phase::WriteSnapshots(0) } else { Phase::Truncate };
         Rebuild { segments, log_start, log_end, from, must_replay: true, phase }
     }
 }
@@ -532,10 +532,10 @@ impl Snapshots {
         self.offsets.remove(&offset)
     }
 
-    /// Drops the snapshots for which `unwanted` is true. Returns their offsets, ascending.
-    fn remove_all(&mut self, unwanted: impl Fn(i64) -> bool) -> Vec<i64> {
-        let removed: Vec<_> = self.iter().filter(|&offset| unwanted(offset)).collect();
-        self.offsets.retain(|&offset| !unwanted(offset));
+    /// Drops the snapshots for which `predicate` is true. Returns their offsets, ascending.
+    fn remove_all(&mut self, predicate: impl Fn(i64) -> bool) -> Vec<i64> {
+        let removed: Vec<_> = self.iter().filter(|&offset| predicate(offset)).collect();
+        self.offsets.retain(|&offset| !predicate(offset));
         removed
     }
 

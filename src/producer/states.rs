@@ -13,7 +13,7 @@ use super::batch::{Origin, ProducerBatch};
 use super::config::{ExpiryTime, ProducerConfig};
 use super::entry::{ProducerEntry, TransactionChange};
 use super::expiry::EvictionHeap;
-use super::judge::{
+use super::validation::{
     Circumstances, ProducerAppendError, ProducerVerdict, judge, validate_fast_path,
 };
 use super::recovery::Snapshots;
@@ -242,7 +242,7 @@ impl ProducerStates {
         verification: Option<&Verification>,
         is_new: bool,
     ) -> Result<ProducerVerdict, ProducerAppendError> {
-        let circumstances = Circumstances {
+        let context = Circumstances {
             origin: append.origin,
             guard: append.guard,
             transaction_version: append.transaction_version,
@@ -251,7 +251,7 @@ impl ProducerStates {
             first_sequence: self.config.first_sequence,
         };
         let verdict =
-            judge(entry, batch, &circumstances).inspect_err(|error| log_rejection(batch, error))?;
+            judge(entry, batch, &context).inspect_err(|error| log_rejection(batch, error))?;
         if verdict == ProducerVerdict::New {
             let starts = entry.current_transaction().is_none()
                 && batch.is_transactional()

@@ -257,7 +257,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_does_what_a_map_does(
+        fn producer_table_matches_a_btree_map(
             steps in prop::collection::vec((prop::collection::vec((0..2000_i64, 0..100_i64), 0..700), 0..110_i64), 0..8),
         ) {
             let (mut table, mut map) = (ProducerTable::new(7), BTreeMap::new());

@@ -154,7 +154,7 @@ impl ProducerStates {
 #[derive(Clone, Debug)]
 pub(super) struct Transactions {
     ongoing: OffsetMap<OngoingTransaction>,
-    unreplicated: Unreplicated,
+    unreplicated: UnreplicatedQueue,
     /// The completed transactions, in log order. They stay ongoing until the host has written the
     /// transaction index.
     unconfirmed: VecDeque<CompletedTransaction>,
@@ -164,7 +164,7 @@ impl Transactions {
     pub(super) const fn new() -> Self {
         Self {
             ongoing: OffsetMap::new(),
-            unreplicated: Unreplicated::new(),
+            unreplicated: UnreplicatedQueue::new(),
             unconfirmed: VecDeque::new(),
         }
     }
@@ -360,7 +360,7 @@ impl<T> OffsetMap<T> {
 /// high watermark releases them. Each operation is amortised O(1), except adding a marker out of
 /// order, which is O(n). Nothing is allocated unless it grows.
 #[derive(Clone, Debug)]
-struct Unreplicated {
+struct UnreplicatedQueue {
     by_marker: VecDeque<UnreplicatedTransaction>,
     /// A monotonic queue of the transactions that start before all transactions with later markers.
     /// Its front has the lowest first offset.
@@ -368,7 +368,7 @@ struct Unreplicated {
     first_offsets: HashSet<i64, FixedState>,
 }
 
-impl Unreplicated {
+impl UnreplicatedQueue {
     const fn new() -> Self {
         Self {
             by_marker: VecDeque::new(),
@@ -456,7 +456,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn ordered_values_do_what_a_map_does(operations in prop::collection::vec((any::<bool>(), 0_i64..40), 0..300)) {
+        fn offset_map_matches_a_btree_map(operations in prop::collection::vec((any::<bool>(), 0_i64..40), 0..300)) {
             let (mut ordered, mut map) = (OffsetMap::new(), BTreeMap::new());
             for (step, (inserts, key)) in operations.into_iter().enumerate() {
                 if inserts {
@@ -477,10 +477,10 @@ mod tests {
 
     proptest! {
         #[test]
-        fn unreplicated_transactions_do_what_a_map_does(
+        fn unreplicated_queue_matches_a_btree_map(
             steps in prop::collection::vec((0_i64..60, -3_i64..5, prop::option::weighted(0.2, 0_i64..60)), 0..200),
         ) {
-            let (mut unreplicated, mut map) = (Unreplicated::new(), BTreeMap::new());
+            let (mut unreplicated, mut map) = (UnreplicatedQueue::new(), BTreeMap::new());
             let mut marker = 0;
             for (first_offset, ahead, high_watermark) in steps {
                 marker = (marker + ahead).max(0);

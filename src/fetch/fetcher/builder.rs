@@ -214,11 +214,11 @@ impl<'a> WishList<'a> {
     #[inline(never)]
     fn switch_topic(&mut self, id: TopicId, name: &str) {
         let session = &mut *self.session;
-        let guesses = likely_slots(&session.entries, self.last);
-        let mut guesses = guesses
+        let hints = likely_slots(&session.entries, self.last);
+        let mut hints = hints
             .into_iter()
             .map(|slot| session.entries.try_get(slot).map_or(NO_SLOT, |entry| entry.topic));
-        let found = guesses.find(|topic| session.topics.has_name(*topic, name));
+        let found = hints.find(|topic| session.topics.has_name(*topic, name));
         let topic = found.unwrap_or_else(|| session.topics.intern(name));
         self.set_topic(id, topic);
     }
@@ -268,9 +268,9 @@ impl<'a> WishList<'a> {
         let session = &mut *self.session;
         let is_match =
             |entry: &Entry| entry.topic == self.topic && entry.data.partition == request.partition;
-        let guesses = likely_slots(&session.entries, self.last);
-        let mut guesses = guesses.into_iter();
-        let found = guesses.find(|slot| session.entries.try_get(*slot).is_some_and(is_match));
+        let hints = likely_slots(&session.entries, self.last);
+        let mut hints = hints.into_iter();
+        let found = hints.find(|slot| session.entries.try_get(*slot).is_some_and(is_match));
         let slot = found.unwrap_or_else(|| {
             let hashed = session.entries.find(self.topic, request.partition);
             let slot = hashed.unwrap_or_else(|| {

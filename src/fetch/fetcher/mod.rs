@@ -387,7 +387,7 @@ mod tests {
 
     /// Runs one fetch whose response includes every partition. Returns the number of partitions in
     /// the request.
-    fn round(session: &mut FetcherSession, id: TopicId, name: &str) -> usize {
+    fn fetch_once(session: &mut FetcherSession, id: TopicId, name: &str) -> usize {
         let request = |partition| PartitionRequest { partition, params: FetchParams::new(0, 100) };
         let mut builder = session.wish();
         builder.add_topic(id, name, (0..PARTITIONS).map(request));
@@ -407,14 +407,14 @@ mod tests {
     #[test]
     fn the_generation_may_wrap_around() {
         let id = TopicId::from_u128(7);
-        // Each round takes two generations, so the wrap-around is tested at a builder and at a
+        // Each fetch takes two generations, so the wrap-around is tested at a builder and at a
         // response.
         for before in 1..=4 {
             let mut session = FetcherSession::new(1);
-            assert_eq!(round(&mut session, id, "foo"), 3);
+            assert_eq!(fetch_once(&mut session, id, "foo"), 3);
             session.generation = u32::MAX - before;
             for _ in 0..6 {
-                assert_eq!(round(&mut session, id, "foo"), 0, "{before} before the wrap");
+                assert_eq!(fetch_once(&mut session, id, "foo"), 0, "{before} before the wrap");
                 assert_eq!(session.topic_names().count(), 1);
             }
             assert!(session.generation < 20, "it did wrap");
@@ -422,10 +422,10 @@ mod tests {
     }
 
     #[test]
-    fn topics_and_ids_of_the_past_are_not_kept() {
+    fn unused_topics_and_topic_ids_are_removed() {
         let mut session = FetcherSession::new(1);
         for index in 1..1_000 {
-            let sent = round(&mut session, TopicId::from_u128(index), &format!("topic-{index}"));
+            let sent = fetch_once(&mut session, TopicId::from_u128(index), &format!("topic-{index}"));
             assert_eq!(sent, 3);
         }
         assert!(session.topics.len() <= 2, "{} topics", session.topics.len());
@@ -433,7 +433,7 @@ mod tests {
         assert!(session.entries.len() <= 6, "{} entries", session.entries.len());
 
         for index in 1..1_000 {
-            round(&mut session, TopicId::from_u128(index), "recreated");
+            fetch_once(&mut session, TopicId::from_u128(index), "recreated");
         }
         assert!(session.known_ids.len() <= 20, "{} ids", session.known_ids.len());
     }
@@ -441,7 +441,7 @@ mod tests {
     #[test]
     fn entries_from_before_the_wrap_around_do_not_count_as_seen() {
         let mut session = FetcherSession::new(1);
-        round(&mut session, TopicId::from_u128(7), "foo");
+        fetch_once(&mut session, TopicId::from_u128(7), "foo");
         // The entries have generation 2, which follows the wrap-around.
         session.generation = u32::MAX;
         assert_eq!(session.wish().build().to_forget().len(), 3);

@@ -216,11 +216,11 @@ impl KnownIds {
     }
 
     /// Binds `id` to `topic` in the builder `generation`, unless that builder has already bound
-    /// `id`. Returns the index of `id`. If `guess` is that index, no hash lookup is needed.
-    pub(super) fn bind(&mut self, id: TopicId, guess: u32, topic: u32, generation: u32) -> u32 {
+    /// `id`. Returns the index of `id`. If `hint` is that index, no hash lookup is needed.
+    pub(super) fn bind(&mut self, id: TopicId, hint: u32, topic: u32, generation: u32) -> u32 {
         let binding = Binding { generation, topic };
-        let guessed = self.ids.get(guess as usize).filter(|known| known.id == id);
-        let index = guessed.map(|_| guess).or_else(|| self.index(id));
+        let hinted = self.ids.get(hint as usize).filter(|known| known.id == id);
+        let index = hinted.map(|_| hint).or_else(|| self.index(id));
         let index = index.unwrap_or_else(|| self.add(id));
         let known = &mut self.ids[index as usize];
         if known.topic(generation).is_none() {
@@ -266,10 +266,10 @@ impl KnownIds {
     }
 
     fn add(&mut self, id: TopicId) -> u32 {
-        let nothing = Binding { generation: 0, topic: NO_SLOT };
+        let unbound = Binding { generation: 0, topic: NO_SLOT };
         // Each id was added with a partition, and the number of partitions is limited.
         let index = u32::try_from(self.ids.len()).unwrap_or(NO_SLOT);
-        self.ids.push(KnownId { id, bindings: [nothing; 2] });
+        self.ids.push(KnownId { id, bindings: [unbound; 2] });
         self.add_to_index(index);
         index
     }

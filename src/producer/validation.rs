@@ -121,7 +121,7 @@ impl Circumstances<'_> {
 pub fn judge(
     entry: &ProducerEntry,
     batch: &ProducerBatch,
-    circumstances: &Circumstances<'_>,
+    context: &Circumstances<'_>,
 ) -> Result<ProducerVerdict, ProducerAppendError> {
     let Some(offset_delta) = batch.offset_delta() else {
         let &ProducerBatch { base_offset, last_offset, .. } = batch;
@@ -133,10 +133,10 @@ pub fn judge(
     match batch.content {
         Content::Data { base_sequence, is_transactional, .. } => {
             let data = Data { base_sequence, offset_delta, is_transactional };
-            validate_data(entry, batch, data, circumstances)
+            validate_data(entry, batch, data, context)
         }
-        Content::Marker(marker) => validate_marker(entry, batch, Some(marker), circumstances),
-        Content::EmptiedMarker { .. } => validate_marker(entry, batch, None, circumstances),
+        Content::Marker(marker) => validate_marker(entry, batch, Some(marker), context),
+        Content::EmptiedMarker { .. } => validate_marker(entry, batch, None, context),
     }
 }
 
@@ -176,10 +176,10 @@ fn validate_data(
     entry: &ProducerEntry,
     batch: &ProducerBatch,
     data: Data,
-    circumstances: &Circumstances<'_>,
+    context: &Circumstances<'_>,
 ) -> Result<ProducerVerdict, ProducerAppendError> {
     let &ProducerBatch { producer_id, producer_epoch: epoch, .. } = batch;
-    let origin = circumstances.origin;
+    let origin = context.origin;
     check_sequence_and_epoch_range(batch, data.base_sequence, origin)?;
     if origin == Origin::Client && entry.epoch() == epoch {
         let last = last_sequence(data.base_sequence, data.offset_delta);
@@ -187,12 +187,12 @@ fn validate_data(
             return Ok(ProducerVerdict::Duplicate(original));
         }
     }
-    let is_checked = matches!(origin, Origin::Client | Origin::Coordinator);
-    if is_checked && data.is_transactional && !entry.is_in_transaction(epoch) {
+    let needs_verification = matches!(origin, Origin::Client | Origin::Coordinator);
+    if needs_verification && data.is_transactional && !entry.is_in_transaction(epoch) {
         check_epoch(entry, batch)?;
-        if circumstances.verify == Verify::On {
-            let is_verified = circumstances.guard.is_some()
-                && circumstances.verification.map(Verification::guard) == circumstances.guard;
+        if context.verify == Verify::On {
+            let is_verified = context.guard.is_some()
+                && context.verification.map(Verification::guard) == context.guard;
             if !is_verified {
                 return Err(ProducerAppendError::Unverified { producer_id });
             }
@@ -206,7 +206,7 @@ fn validate_data(
         check_epoch(entry, batch)?;
     }
     if origin == Origin::Client {
-        check_sequence(entry, batch, data.base_sequence, circumstances)?;
+        check_sequence(entry, batch, data.base_sequence, context)?;
     }
     check_transaction(entry, batch, data, origin)?;
     Ok(ProducerVerdict::New)
@@ -247,10 +247,10 @@ fn check_sequence(
     entry: &ProducerEntry,
     batch: &ProducerBatch,
     base_sequence: i32,
-    circumstances: &Circumstances<'_>,
+    context: &Circumstances<'_>,
 ) -> Result<(), ProducerAppendError> {
     let &ProducerBatch { producer_id, producer_epoch: epoch, base_offset, .. } = batch;
-    if let Some(verification) = circumstances.verification {
+    if let Some(verification) = context.verification {
         let has_no_batches = entry.window().is_empty();
         if verification.supports_epoch_bump() && base_sequence != 0 && has_no_batches {
             return Err(ProducerAppendError::ProducerStart { producer_id, base_sequence });
@@ -277,7 +277,7 @@ fn check_sequence(
     if !entry.is_unknown() {
         return Err(ProducerAppendError::EpochStart { producer_id, epoch, base_sequence });
     }
-    let may_start = match circumstances.first_sequence {
+    let may_start = match context.first_sequence {
         FirstSequence::Any => true,
         FirstSequence::ZeroInNewLog => base_offset > 0,
         FirstSequence::Zero => false,
@@ -318,13 +318,13 @@ fn validate_marker(
     entry: &ProducerEntry,
     batch: &ProducerBatch,
     marker: Option<EndMarker>,
-    circumstances: &Circumstances<'_>,
+    context: &Circumstances<'_>,
 ) -> Result<ProducerVerdict, ProducerAppendError> {
     let &ProducerBatch { producer_id, producer_epoch: epoch, .. } = batch;
     if epoch < NO_EPOCH {
         return Err(ProducerAppendError::Epoch { producer_id, epoch });
     }
-    match circumstances.origin {
+    match context.origin {
         Origin::Client => return Err(ProducerAppendError::MarkerFromClient { producer_id }),
         Origin::Coordinator => check_epoch(entry, batch)?,
         Origin::Replication | Origin::RaftLeader => {}
@@ -332,10 +332,10 @@ fn validate_marker(
     let Some(marker) = marker else {
         return Ok(ProducerVerdict::New);
     };
-    let verdict = match circumstances.transaction_version {
+    let verdict = match context.transaction_version {
         // The record does not store the transaction version. The leader has already validated the
         // marker.
-        None if circumstances.origin == Origin::Replication => Ok(()),
+        None if context.origin == Origin::Replication => Ok(()),
         None => return Err(ProducerAppendError::NoTransactionVersion { producer_id }),
         Some(version) => check_marker_epoch(entry, batch, version),
     };
@@ -348,7 +348,7 @@ fn validate_marker(
         Ok(())
     });
     match verdict {
-        Err(error) if circumstances.origin == Origin::Replication => {
+        Err(error) if context.origin == Origin::Replication => {
             debug!(producer_id, refusal = %error, "replicated all the same");
             Ok(ProducerVerdict::New)
         }
