@@ -10,8 +10,8 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 /// A point on the host's monotonic clock, in milliseconds from any fixed origin.
 ///
-/// It means nothing outside of the process that took it. A clock that goes back is harmless:
-/// differences are clamped to zero.
+/// It is meaningful only in the process that read the clock. A clock that goes backwards is
+/// harmless: differences are clamped to zero.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Monotonic(i64);
@@ -75,10 +75,10 @@ const fn millis_between(earlier: i64, later: i64) -> i64 {
 
 /// A host's source of time, so that a test can substitute another clock.
 pub trait Clock {
-    /// Now, on the monotonic clock.
+    /// Returns the current time on the monotonic clock.
     fn monotonic(&self) -> Monotonic;
 
-    /// Now, on the wall clock.
+    /// Returns the current wall-clock time.
     fn timestamp(&self) -> Timestamp;
 }
 
@@ -185,7 +185,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn differences_are_clamped_to_what_a_signed_number_of_milliseconds_holds() {
+    fn millis_since_is_clamped_between_zero_and_i64_max() {
         let (first, last) = (Monotonic(i64::MIN), Monotonic(i64::MAX));
         assert_eq!(Monotonic(12).millis_since(Monotonic(-3)), 15);
         assert_eq!(Monotonic(-3).millis_since(Monotonic(12)), 0);
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn sums_stay_within_range() {
+    fn addition_saturates() {
         assert_eq!(Monotonic(1).saturating_add(2), Monotonic(3));
         assert_eq!(Monotonic(1).saturating_add(i64::MAX), Monotonic(i64::MAX));
         assert_eq!(Timestamp(-2).saturating_add(i64::MIN), Timestamp(i64::MIN));

@@ -54,8 +54,8 @@ impl Admission {
         &self.unconfirmed.partition
     }
 
-    /// Calls `send` with the `AddPartitionsToTxn` request for the coordinator, and with its
-    /// `verifyOnly`, which depends on the version of the client's request.
+    /// Calls `send` with the `AddPartitionsToTxn` request for the coordinator and its `verifyOnly`
+    /// flag. The flag depends on the version of the client's request.
     pub fn with_request<T>(
         &self,
         transactional_id: &str,
@@ -147,9 +147,9 @@ impl PartitionLog {
         if code == ErrorCode::None {
             return Ok(unconfirmed);
         }
-        let is_final = !code.is_retriable() && code != ErrorCode::ConcurrentTransactions;
+        let is_fatal = !code.is_retriable() && code != ErrorCode::ConcurrentTransactions;
         if let Some(guard) =
-            self.verification_guard(&unconfirmed, unconfirmed.producer).filter(|_| is_final)
+            self.verification_guard(&unconfirmed, unconfirmed.producer).filter(|_| is_fatal)
         {
             self.producers.abandon_verification(unconfirmed.producer.id, guard);
         }

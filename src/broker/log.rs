@@ -211,7 +211,7 @@ impl PartitionLog {
         self.producers.expire(now)
     }
 
-    /// Changes the config of the producers, as [`ProducerStates::reconfigure`] does.
+    /// Changes the producer state config, as [`ProducerStates::reconfigure`] does.
     pub fn reconfigure(&mut self, config: ProducerConfig) {
         self.producers.reconfigure(config.with_verification(Verify::On));
     }
@@ -257,8 +257,8 @@ impl PartitionLog {
         }
     }
 
-    /// Raises the high watermark, at most to the log end offset, and with it the last stable
-    /// offset. Without followers, pass the log end offset after each append.
+    /// Raises the high watermark, at most to the log end offset, and updates the last stable
+    /// offset. If the partition has no followers, pass the log end offset after each append.
     pub fn advance_high_watermark(&mut self, offset: i64) {
         #[cfg(feature = "cluster")]
         debug_assert!(self.replica.is_none(), "only `Replication` changes an open log");
@@ -463,7 +463,7 @@ impl PartitionLog {
         let batch = LogBatch { header: &encoded, records, log: self };
         let offsets = batch.offsets();
         store(&batch).map_err(|code| LogError::Storage { code })?;
-        self.commit(append, now);
+        self.apply_append(append, now);
         Ok(Appended { offsets, max_timestamp: header.max_timestamp, is_duplicate: false })
     }
 
@@ -493,11 +493,11 @@ impl PartitionLog {
         let verdict = self.producers.push(&mut append, &batch.producer_batch()?)?;
         debug_assert!(!matches!(verdict, ProducerVerdict::Duplicate(_)), "only clients retry");
         store(self).map_err(|code| LogError::Storage { code })?;
-        self.commit(append, now);
+        self.apply_append(append, now);
         Ok(())
     }
 
-    fn commit(&mut self, append: Append, now: Timestamp) {
+    fn apply_append(&mut self, append: Append, now: Timestamp) {
         self.end_offset = append.end_offset().unwrap_or(self.end_offset);
         let committed = self.producers.commit(append, now);
         debug_assert_eq!(committed, Ok(()), "the log was borrowed since the append began");

@@ -71,7 +71,7 @@ pub struct Registration {
     /// The ids of the log directories, at least one.
     pub directories: Vec<LogDirectoryId>,
     /// The result of [`CleanShutdown::previous_epoch`](super::CleanShutdown::previous_epoch).
-    /// It must be `None` unless all records of the previous incarnation are on the disk.
+    /// It must be `None` unless all records of the previous incarnation were flushed to disk.
     pub previous_epoch: Option<i64>,
 }
 
@@ -161,12 +161,12 @@ impl LifecycleConfig {
                 return Err(LifecycleConfigError::Directory { directory });
             }
         }
-        let is_loadable = |SupportedFeature { name, levels }: &SupportedFeature| {
+        let is_valid_metadata_version = |SupportedFeature { name, levels }: &SupportedFeature| {
             &**name == METADATA_VERSION
                 && !levels.is_empty()
                 && [levels.start(), levels.end()].iter().all(|end| METADATA_VERSIONS.contains(end))
         };
-        if !features.iter().any(is_loadable) {
+        if !features.iter().any(is_valid_metadata_version) {
             return Err(LifecycleConfigError::MetadataVersion);
         }
         Ok(())

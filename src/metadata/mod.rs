@@ -1,4 +1,5 @@
-//! The cluster's metadata, which the host passes to the state machines.
+//! The cluster's metadata, which the host (the broker that embeds this crate) passes to the state
+//! machines.
 //!
 //! Two traits define what the state machines need, for hosts that keep metadata in their own way:
 //! [`TopicNames`] maps topic ids to names, and [`MetadataImage`] has topics with their partitions,
@@ -43,9 +44,9 @@ lists the changes to this broker's replicas, to topics (for group coordinators),
 mod cluster;
 mod delta;
 mod image;
-mod names;
 #[cfg(not(feature = "cluster"))]
-mod plain;
+mod minimal;
+mod names;
 
 pub use cluster::ClusterImage;
 pub use delta::{ChangedTopic, ImageChanges, ImageDelta, ImageError};

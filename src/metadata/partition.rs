@@ -20,8 +20,10 @@ pub struct PartitionRegistration {
     lists: StoredLists,
 }
 
-/// Invariant: `Inline` whenever the lists fit, with zeros in unused slots, so that equal lists
-/// have equal representations. There is one directory for each replica.
+/// The replica lists and directories of a partition, with one directory for each replica.
+///
+/// Invariant: `Inline` whenever the lists are within its capacity, with zeros in unused slots, so
+/// that equal lists have equal representations.
 #[derive(Clone, PartialEq, Eq)]
 enum StoredLists {
     /// The usual partition: up to three replicas, no reassignment and no ELR.
@@ -41,7 +43,7 @@ enum StoredLists {
     },
 }
 
-/// The lists of a partition, borrowed from a record or from a registration.
+/// The replica lists and directories of a partition, borrowed from a record or a registration.
 #[derive(Default)]
 struct ReplicaLists<'a> {
     replicas: List<'a, i32>,
@@ -60,7 +62,7 @@ impl<'a> ReplicaLists<'a> {
     }
 
     #[inline]
-    fn store(&self) -> StoredLists {
+    fn to_stored(&self) -> StoredLists {
         let [replicas, isr, others @ ..] = self.brokers();
         let inline_count = |list: &List<'_, i32>| {
             u8::try_from(list.len()).ok().filter(|_| list.len() <= MAX_INLINE)
@@ -215,7 +217,7 @@ impl PartitionRegistration {
             leader_epoch: 0,
             partition_epoch: 0,
             is_recovering: false,
-            lists: ReplicaLists { replicas: list, isr: list, ..ReplicaLists::default() }.store(),
+            lists: ReplicaLists { replicas: list, isr: list, ..ReplicaLists::default() }.to_stored(),
         }
     }
 
@@ -236,7 +238,7 @@ impl PartitionRegistration {
             leader_epoch: record.leader_epoch,
             partition_epoch: record.partition_epoch,
             is_recovering: is_recovering(record.leader_recovery_state)?,
-            lists: lists.store(),
+            lists: lists.to_stored(),
         })
     }
 
@@ -262,7 +264,7 @@ impl PartitionRegistration {
                 PartitionChangeRecord::NO_RECOVERY_CHANGE => self.is_recovering,
                 state => is_recovering(state)?,
             },
-            lists: lists.store(),
+            lists: lists.to_stored(),
         })
     }
 }

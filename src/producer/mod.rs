@@ -1,10 +1,11 @@
 //! Idempotent and transactional producers (KIP-98): the producer state of a partition's log.
 //!
-//! Start at [`ProducerStates`]. Each partition log has one instance, on leaders and followers. It
-//! decides whether a batch is new, a duplicate, or invalid because of a sequence gap, a fenced
-//! epoch or an unverified transaction. It tracks the open transactions, which determine the last
-//! stable offset. It expires idle producers. After a restart it is rebuilt from a snapshot, in
-//! Kafka's file format, and from the log after the snapshot.
+//! Start at [`ProducerStates`]. The host (the broker that embeds this crate) keeps one instance for
+//! each partition log, on leaders and followers. The instance decides whether a batch is new, a
+//! duplicate, or invalid because of a sequence gap, a fenced epoch or an unverified transaction. It
+//! tracks the open transactions, which determine the last stable offset. It expires idle producers.
+//! After a restart it is rebuilt from a snapshot, in Kafka's file format, and from the log after
+//! the snapshot.
 //!
 //! # Vocabulary
 //!
@@ -223,11 +224,11 @@ mod expiry;
 mod export;
 mod ids;
 mod index;
-mod judge;
+mod validation;
 mod recovery;
 mod snapshot;
 mod stats;
-mod support;
+mod transaction_support;
 mod table;
 mod transactions;
 mod verification;
@@ -248,7 +249,7 @@ pub use entry::{
 };
 pub use export::{ExportedProducers, ProducerRow, ProducerStateError};
 pub use ids::{InvalidProducerIdBlock, ProducerIdBlock, ProducerIds};
-pub use judge::{
+pub use validation::{
     Circumstances, FirstSequence, ProducerAppendError, ProducerVerdict, Verify, judge,
 };
 pub use recovery::{
@@ -260,7 +261,7 @@ pub use snapshot::{
 };
 pub use states::{CommitError, ProducerStates};
 pub use stats::ProducerStats;
-pub use support::TransactionSupport;
+pub use transaction_support::TransactionSupport;
 pub use transactions::{
     CompletedTransaction, OngoingTransaction, UnreplicatedTransaction, UnstableOffset,
 };
@@ -280,10 +281,10 @@ pub use export::ExportedProducers as PartitionState;
 pub use export::ProducerRow as ProducerState;
 #[doc(hidden)]
 #[deprecated(note = "renamed to `ProducerAppendError`")]
-pub use judge::ProducerAppendError as AppendError;
+pub use validation::ProducerAppendError as AppendError;
 #[doc(hidden)]
 #[deprecated(note = "renamed to `ProducerVerdict`")]
-pub use judge::ProducerVerdict as Verdict;
+pub use validation::ProducerVerdict as Verdict;
 #[doc(hidden)]
 #[deprecated(note = "renamed to `ProducerLoadError`")]
 pub use recovery::ProducerLoadError as LoadError;

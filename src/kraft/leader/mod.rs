@@ -190,7 +190,7 @@ pub struct Leader {
 }
 
 impl Leader {
-    /// The leader that was just elected.
+    /// Creates the state of a leader that was just elected.
     ///
     /// # Errors
     /// - [`LeaderError::NoDirectoryId`]: the replica has no directory id.
@@ -206,9 +206,9 @@ impl Leader {
         let upgrade = if election.kraft_version.is_reconfiguration_supported() {
             Upgrade::NotNeeded
         } else {
-            // It cannot fail: the leader is a voter.
-            let own = voters.update_voter_ignoring_directory_id(local.clone());
-            Upgrade::Collecting(own.unwrap_or_else(|_| voters.clone()))
+            // The update cannot fail: the leader is a voter.
+            let updated = voters.update_voter_ignoring_directory_id(local.clone());
+            Upgrade::Collecting(updated.unwrap_or_else(|_| voters.clone()))
         };
         let fetch_timeout_ms = i64::from(election.fetch_timeout_ms);
         let check_ms = fetch_timeout_ms.saturating_mul(3) / 2;
@@ -335,23 +335,23 @@ impl Leader {
         let leader_end = self.replicas.get_or_insert(self.local.key).end_offset;
         let Some(voter) = self.replicas.matching_voter_mut(&replica) else {
             if let Some(observer) = self.replicas.observers.try_get_or_insert(replica, now) {
-                observer.fetched(offset, leader_end, now);
+                observer.record_fetch(offset, leader_end, now);
             }
             self.restart_check_quorum(now);
             return Ok(None);
         };
-        voter.state.fetched(offset, leader_end, now);
+        voter.state.record_fetch(offset, leader_end, now);
         voter.has_fetched = true;
         self.restart_check_quorum(now);
-        // A voter that is not past the high watermark does not move it.
-        if self.high_watermark().is_some_and(|mark| offset <= mark) {
+        // A fetch offset at or below the high watermark cannot advance the high watermark.
+        if self.high_watermark().is_some_and(|current| offset <= current) {
             return Ok(None);
         }
         Ok(self.advance_high_watermark())
     }
 
-    /// Records a `FetchSnapshot` or `UpdateRaftVoter` from a replica. For a voter this counts for
-    /// check-quorum. O(voters).
+    /// Records a `FetchSnapshot` or `UpdateRaftVoter` from a replica. For check-quorum, such a
+    /// request from a voter counts as a fetch. O(voters).
     ///
     /// # Errors
     /// - [`LeaderError::IsLeader`].
@@ -386,11 +386,11 @@ impl Leader {
 
     fn advance_high_watermark(&mut self) -> Option<i64> {
         let (leader, flushed) = (self.local.key, self.flushed_offset);
-        let is_behind = flushed < Some(self.log_end_offset);
+        let has_unflushed = flushed < Some(self.log_end_offset);
         let ends = self.replicas.voters.iter().map(|voter| {
             let is_leader = voter.state.key.matches(&leader);
             let end = voter.state.end_offset;
-            (if is_leader && is_behind { end.min(flushed) } else { end }).unwrap_or(-1)
+            (if is_leader && has_unflushed { end.min(flushed) } else { end }).unwrap_or(-1)
         });
         self.high_watermark.advance(ends)
     }
@@ -411,7 +411,7 @@ impl Leader {
     }
 
     /// Removes the observers whose session has expired, as Kafka does when it describes the quorum.
-    /// This crate does so when a new observer fetches.
+    /// This crate removes them when a new observer fetches.
     #[doc(hidden)]
     pub fn expire_observers(&mut self, now: Monotonic) {
         self.replicas.observers.expire(now);
@@ -533,12 +533,13 @@ impl Leader {
         self.upgrade = Upgrade::Requested(level);
     }
 
-    /// Makes the leader resign, on request or because it is no longer a voter.
+    /// Requests that the leader resigns, because the host asks for it or the leader is no longer a
+    /// voter.
     pub fn request_resignation(&mut self) {
         self.is_resign_requested = true;
     }
 
-    /// Whether the leader is to resign.
+    /// Whether a resignation has been requested.
     pub const fn is_resignation_requested(&self) -> bool {
         self.is_resign_requested
     }

@@ -29,7 +29,9 @@ type FetchResponseBody = FetchedRecords<Option<ReadRecords>>;
 pub(super) struct RejectedFetches {
     /// The leader's own epoch.
     epoch: i32,
+    /// The time of the first rejection in the series.
     since: Monotonic,
+    /// The time of the latest rejection.
     latest: Monotonic,
 }
 
@@ -72,8 +74,8 @@ impl DelayedFetches {
         if self.fetches.len() <= Self::MAX {
             return None;
         }
-        let (_, longest) = self.deadlines.pop_last()?;
-        self.fetches.remove(&longest)
+        let (_, evicted_sequence) = self.deadlines.pop_last()?;
+        self.fetches.remove(&evicted_sequence)
     }
 
     /// Milliseconds until the next delayed fetch expires.
@@ -115,11 +117,11 @@ impl Replica {
                 return Ok(());
             }
             let OffsetAndEpoch { offset, epoch } = request.log_end;
-            let is_legal = request.max_wait_ms >= 0
+            let is_valid = request.max_wait_ms >= 0
                 && offset >= 0
                 && epoch >= 0
                 && epoch <= request.leader_epoch;
-            let (error, body) = if is_legal {
+            let (error, body) = if is_valid {
                 replica.serve_fetch(request, Some(batch_base), context)
             } else {
                 (ErrorCode::InvalidRequest, replica.empty_fetch_body())
@@ -221,8 +223,8 @@ impl Replica {
     }
 
     /// Starts an election in a fetcher's epoch, once fetches from later epochs have been rejected
-    /// for a whole fetch timeout. By then an ordinary election would be over. Epochs never
-    /// decrease, so this is the only way to serve that fetcher.
+    /// for a whole fetch timeout. By then an ordinary election would be over. The fetcher's epoch
+    /// never decreases, so this is the only way to serve that fetcher.
     ///
     /// `Deviation:` Kafka's leader only rejects the fetch, and adopts later epochs only from `Vote`
     /// requests. But a voter that is unaware of its removal may send `Vote` only to replicas other
@@ -338,8 +340,8 @@ impl Replica {
         Ok(change_wait.min(append_wait).min(begin_wait).min(check_wait))
     }
 
-    /// Sends `BeginQuorumEpoch` to the voters that do not fetch. Returns the milliseconds until it
-    /// is due again.
+    /// Sends `BeginQuorumEpoch` to the voters that have not fetched recently. Returns the
+    /// milliseconds until the next request is due.
     fn begin_quorum_epoch(&mut self, context: &Context<'_>) -> i64 {
         let now = context.now;
         if self.quorum.is_only_voter(self.latest_voters()) {
@@ -376,7 +378,7 @@ impl Replica {
     ) -> Result<(), Fatal> {
         self.log.set_high_watermark(high_watermark);
         self.push_effect(ReplicaEffect::HighWatermark(high_watermark));
-        self.on_high_watermark_for_changes(context.now);
+        self.update_voter_changes_on_commit(context.now);
         self.complete_delayed_fetches(context);
         self.update_listener()
     }
@@ -384,7 +386,8 @@ impl Replica {
     fn resign_leadership(&mut self, context: &mut Context<'_>) -> Result<(), Fatal> {
         let EpochState::Leader(leader) = self.quorum.state() else { return Ok(()) };
         let successors = leader.preferred_successors();
-        // Fail the fetches while this replica still leads: the epoch has no other leader.
+        // Fail the fetches before the transition, while this replica is still the leader: the epoch
+        // has no other leader.
         self.fail_delayed_fetches(ErrorCode::NotLeaderOrFollower);
         let latest = LogVoters::from(&self.control);
         let (random, now) = (&mut context.random, context.now);
@@ -458,7 +461,7 @@ impl Replica {
 
 /// Whether the fetch may be delayed, since the response would contain nothing new (KIP-1166).
 fn may_delay(request: &FetchRecordsRequest, body: &FetchResponseBody) -> bool {
-    let is_new = match (request.high_watermark, body.high_watermark) {
+    let has_new_high_watermark = match (request.high_watermark, body.high_watermark) {
         (KnownHighWatermark::Unsupported, _) | (_, None) => false,
         (KnownHighWatermark::Unknown, Some(_)) => true,
         (KnownHighWatermark::At(known), Some(high_watermark)) => known < high_watermark,
@@ -467,5 +470,5 @@ fn may_delay(request: &FetchRecordsRequest, body: &FetchResponseBody) -> bool {
         && request.max_wait_ms > 0
         && body.diverging.is_none()
         && body.snapshot.is_none()
-        && !is_new
+        && !has_new_high_watermark
 }

@@ -94,9 +94,11 @@ enum ProbedChange {
 /// this record in two voters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum LastVotersRecord {
+    /// This leader has written no voters record, or its last one is committed.
     Nothing,
-    /// It is queued, and its offset is not known yet.
+    /// The record is queued, and its offset is not known yet.
     Queued,
+    /// The record has this offset, and is not committed yet.
     At(i64),
 }
 
@@ -192,8 +194,8 @@ impl ChangeHandler {
         }
     }
 
-    /// Updates the entry of a voter that claims to support these levels. Unless [`check_update`]
-    /// rejects it, the voter is probed at its new endpoint.
+    /// Updates the entry of a voter that claims to support `supported_versions`. Unless
+    /// [`check_update`] rejects the update, the voter is probed at its new endpoint.
     pub(in crate::kraft) fn update(
         &mut self,
         request: RequestId,
@@ -226,7 +228,7 @@ impl ChangeHandler {
 
     /// Handles the outcome of a probe. Returns the next state of the connection. Does nothing if no
     /// probe is pending.
-    pub(in crate::kraft) fn probed(
+    pub(in crate::kraft) fn handle_probe_outcome(
         &mut self,
         outcome: ProbeOutcome,
         leader: &mut Leader,
@@ -253,7 +255,7 @@ impl ChangeHandler {
     }
 
     /// Fails the change in progress, because the probed node is a broker.
-    pub(in crate::kraft) fn probed_broker(
+    pub(in crate::kraft) fn reject_broker(
         &mut self,
         leader: &Leader,
         now: Monotonic,
@@ -264,7 +266,7 @@ impl ChangeHandler {
         }
     }
 
-    /// The change that waits for a voter's response, if there is one.
+    /// Returns the change that waits for a voter's `ApiVersions` response, unless it has timed out.
     fn pending_probe(
         &mut self,
         leader: &Leader,
@@ -278,7 +280,8 @@ impl ChangeHandler {
         }
     }
 
-    /// Writes the change or, for an update at level 0 of `kraft.version`, completes it.
+    /// Continues a change after a successful probe: writes the new voter set or, for an update at
+    /// level 0 of `kraft.version`, updates the volatile voters and completes the change.
     fn resume(
         &mut self,
         probed: ProbedChange,
@@ -322,8 +325,8 @@ impl ChangeHandler {
             (Some(end), Some(leader_end)) => leader_end.saturating_sub(end),
             _ => 0,
         };
-        let is_near = lag <= 0 || lag.unsigned_abs() <= self.lag_max;
-        if is_near && leader.is_caught_up(voter, now) {
+        let is_within_lag_max = lag <= 0 || lag.unsigned_abs() <= self.lag_max;
+        if is_within_lag_max && leader.is_caught_up(voter, now) {
             Progress::CaughtUp
         } else {
             Progress::Behind
@@ -377,7 +380,7 @@ impl ChangeHandler {
     ///
     /// `Deviation:` Kafka's leader resigns only if its removal is committed before the request
     /// times out. After a later commit it stays leader forever.
-    pub(in crate::kraft) fn high_watermark_moved(
+    pub(in crate::kraft) fn on_high_watermark(
         &mut self,
         leader: &mut Leader,
         log: LogVoters<'_>,
