@@ -190,14 +190,14 @@ impl<'a> Element<'a> for GroupMetadataMember<'a> {
 #[inline]
 fn put_string(
     version: i16,
-    text: Option<Text<'_>>,
+    string: Option<Text<'_>>,
     field: &'static str,
     out: &mut Vec<u8>,
 ) -> Result<(), TextTooLong> {
-    let text = text.map(Text::as_bytes);
+    let string = string.map(Text::as_bytes);
     if version == FLEXIBLE_VERSION {
-        put_compact_bytes(text, out);
+        put_compact_bytes(string, out);
         return Ok(());
     }
-    put_short_string(text, field, out)
+    put_short_string(string, field, out)
 }

@@ -328,25 +328,25 @@ impl<'a> ConsumerGroupRegularExpressionValue<'a> {
     }
 }
 
-fn put_string(text: Text<'_>, out: &mut Vec<u8>) {
-    put_compact_bytes(Some(text.as_bytes()), out);
+fn put_string(string: Text<'_>, out: &mut Vec<u8>) {
+    put_compact_bytes(Some(string.as_bytes()), out);
 }
 
-fn put_nullable_string(text: Option<Text<'_>>, out: &mut Vec<u8>) {
-    put_compact_bytes(text.map(Text::as_bytes), out);
+fn put_nullable_string(string: Option<Text<'_>>, out: &mut Vec<u8>) {
+    put_compact_bytes(string.map(Text::as_bytes), out);
 }
 
-fn put_strings(texts: &List<'_, Text<'_>>, out: &mut Vec<u8>) {
-    put_compact_count(Some(texts.len()), out);
-    for text in texts {
-        put_string(text, out);
+fn put_strings(strings: &List<'_, Text<'_>>, out: &mut Vec<u8>) {
+    put_compact_count(Some(strings.len()), out);
+    for string in strings {
+        put_string(string, out);
     }
 }
 
-fn put_int32_array(numbers: &List<'_, i32>, out: &mut Vec<u8>) {
-    put_compact_count(Some(numbers.len()), out);
-    for number in numbers {
-        out.extend_from_slice(&number.to_be_bytes());
+fn put_int32_array(values: &List<'_, i32>, out: &mut Vec<u8>) {
+    put_compact_count(Some(values.len()), out);
+    for value in values {
+        out.extend_from_slice(&value.to_be_bytes());
     }
 }
 

@@ -286,9 +286,9 @@ mod tests {
     }
 
     #[test]
-    fn jitter_is_a_fifth_to_both_sides_and_is_cut_at_the_longest() {
+    fn jitter_is_20_percent_either_way_and_capped_at_the_maximum_backoff() {
         let config = BackoffConfig::default();
-        for (attempts, draw, expected) in [
+        for (attempts, sample, expected) in [
             (0, 0, 24_000),
             (0, u32::MAX, 35_999),
             (0, u32::MAX / 2, 29_999),
@@ -298,25 +298,25 @@ mod tests {
             (-1, 0, 24_000),
         ] {
             assert_eq!(
-                config.delay_ms(attempts, &mut FixedRandom(draw)),
+                config.delay_ms(attempts, &mut FixedRandom(sample)),
                 expected,
-                "{attempts} {draw}"
+                "{attempts} {sample}"
             );
         }
     }
 
     #[test]
     fn no_config_overflows_or_loops() {
-        let widest = BackoffConfig::default().with_initial_ms(u32::MAX).with_max_ms(u32::MAX);
-        let widest = widest.with_jitter_percent(100).unwrap();
-        assert_eq!(widest.delay_ms(3, &mut FixedRandom(u32::MAX)), u32::MAX);
-        assert_eq!(widest.delay_ms(3, &mut FixedRandom(0)), 0);
-        let level = BackoffConfig::default().with_multiplier(1).unwrap();
-        let level = level.with_jitter_percent(0).unwrap();
-        assert_eq!(level.delay_ms(i32::MAX, &mut FixedRandom(0)), 30_000);
-        let none = level.with_initial_ms(0).with_multiplier(2).unwrap();
-        assert_eq!(none.delay_ms(i32::MAX, &mut FixedRandom(0)), 0);
-        assert!(level.with_multiplier(0).is_err());
-        assert!(level.with_jitter_percent(101).is_err());
+        let largest = BackoffConfig::default().with_initial_ms(u32::MAX).with_max_ms(u32::MAX);
+        let largest = largest.with_jitter_percent(100).unwrap();
+        assert_eq!(largest.delay_ms(3, &mut FixedRandom(u32::MAX)), u32::MAX);
+        assert_eq!(largest.delay_ms(3, &mut FixedRandom(0)), 0);
+        let constant = BackoffConfig::default().with_multiplier(1).unwrap();
+        let constant = constant.with_jitter_percent(0).unwrap();
+        assert_eq!(constant.delay_ms(i32::MAX, &mut FixedRandom(0)), 30_000);
+        let zero = constant.with_initial_ms(0).with_multiplier(2).unwrap();
+        assert_eq!(zero.delay_ms(i32::MAX, &mut FixedRandom(0)), 0);
+        assert!(constant.with_multiplier(0).is_err());
+        assert!(constant.with_jitter_percent(101).is_err());
     }
 }

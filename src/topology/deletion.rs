@@ -154,11 +154,11 @@ impl TopologyManager {
         }
         let mut eligible = Vec::new();
         self.cleanup_candidates.retain(|group_id| {
-            let is_wanted = groups.committed(group_id).is_some_and(|it| it.wants_cleanup());
-            if is_wanted && !groups.has_offsets(group_id) {
+            let is_candidate = groups.committed(group_id).is_some_and(|it| it.wants_cleanup());
+            if is_candidate && !groups.has_offsets(group_id) {
                 eligible.push(group_id.clone());
             }
-            is_wanted || groups.latest(group_id).is_some_and(|it| it.wants_cleanup())
+            is_candidate || groups.latest(group_id).is_some_and(|it| it.wants_cleanup())
         });
         sort(&mut eligible);
         if eligible.is_empty() {

@@ -507,8 +507,8 @@ impl TopologyManager {
                             self.advance(id, next, &[]);
                         }
                     }
-                    more => {
-                        let operation = Operation { kind: Kind::Deletion(more), is_lost };
+                    deletion => {
+                        let operation = Operation { kind: Kind::Deletion(deletion), is_lost };
                         self.operations.insert(id, operation);
                     }
                 }

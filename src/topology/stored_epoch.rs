@@ -385,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn another_epoch_than_the_current_one_is_pushed_again_and_not_served() {
+    fn a_description_of_another_topology_epoch_is_requested_again_and_not_served() {
         let [lower, current, higher] = [4, 5, 6].map(|it| TopologyEpoch::new(it).unwrap());
         for other in [lower, higher] {
             assert!(StoredEpoch::Held(other).wants_push(current));
@@ -405,7 +405,7 @@ mod tests {
     }
 
     #[test]
-    fn the_barrier_is_refused_covered_or_written() {
+    fn the_barrier_depends_on_the_caller_the_members_and_the_stored_epoch() {
         let held = StoredEpoch::Held(epoch(5));
         let written = Mark::Write(belief(UNCERTAIN));
         for (life, stored, push, delete) in [
@@ -425,13 +425,13 @@ mod tests {
     }
 
     #[test]
-    fn a_race_of_push_and_delete_leaves_uncertainty() {
+    fn a_race_of_push_and_delete_makes_the_stored_epoch_uncertain() {
         assert_eq!(after_set(belief(StoredEpoch::None), epoch(5)), belief(UNCERTAIN));
         assert_eq!(after_delete(belief(StoredEpoch::Held(epoch(5)))), Some(belief(UNCERTAIN)));
     }
 
     #[test]
-    fn epochs_do_not_go_back() {
+    fn stored_and_failed_epochs_never_decrease() {
         for (known, pushed, expected) in [(5, 4, 5), (5, 5, 5), (5, 6, 6)] {
             let held = |number| belief(StoredEpoch::Held(epoch(number)));
             assert_eq!(after_set(held(known), epoch(pushed)), held(expected));

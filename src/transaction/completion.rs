@@ -138,7 +138,7 @@ impl TransactionCoordinator {
             step: Step::SendingMarkers,
         });
         if partitions == 0 {
-            self.write_completion(completion, env);
+            self.on_all_markers_written(completion, env);
         } else {
             self.send_markers(completion, None);
         }
@@ -205,7 +205,7 @@ impl TransactionCoordinator {
             return;
         }
         if partitions.is_empty() {
-            return self.write_completion(mark.0, env);
+            return self.on_all_markers_written(mark.0, env);
         }
         // A partition that was listed twice is retried once, or not at all if either result was a
         // success.
@@ -225,7 +225,7 @@ impl TransactionCoordinator {
     }
 
     /// Writes the completion record, once every partition has the marker.
-    fn write_completion(&mut self, completion: Key, env: &TransactionEnv<'_>) {
+    fn on_all_markers_written(&mut self, completion: Key, env: &TransactionEnv<'_>) {
         let Some(it) = self.completions.get_mut(completion) else { return };
         if it.step == Step::SendingMarkers {
             it.step = Step::WritingRecord;

@@ -171,7 +171,8 @@ impl TransactionCoordinator {
             Some(Timer::Retry(completion)) => self.retry(completion, env),
             Some(Timer::Write(write)) => self.write_timed_out(write),
             Some(Timer::Expiry) => {
-                let delay_ms = if self.expire(env) { self.config.expiry_interval_ms } else { 0 };
+                let delay_ms =
+                    if self.expire_chunk(env) { self.config.expiry_interval_ms } else { 0 };
                 self.deadlines.expiry = env.now.saturating_add(delay_ms);
             }
         }
@@ -190,7 +191,7 @@ impl TransactionCoordinator {
     ) {
         if let Err(error) = self.try_init(request, init, env) {
             log_request_error(init.transactional_id, error);
-            self.fail(DeferredEvent::InitProducerId, Some(request), error);
+            self.fail_request(DeferredEvent::InitProducerId, Some(request), error);
         }
     }
 
@@ -275,7 +276,7 @@ impl TransactionCoordinator {
         let mut list = self.list_pool.take();
         if let Err(error) = self.try_add(request, add, &mut list, env) {
             log_request_error(add.transactional_id, error);
-            self.fail(DeferredEvent::AddPartitions, Some(request), error);
+            self.fail_request(DeferredEvent::AddPartitions, Some(request), error);
         }
         self.list_pool.recycle(list);
     }
@@ -323,10 +324,10 @@ impl TransactionCoordinator {
         end: &EndTransaction<'_>,
         env: &mut TransactionEnv<'_>,
     ) {
-        let decided = self.find(end.transactional_id, end.producer).and_then(|(id, metadata)| {
+        let decision = self.find(end.transactional_id, end.producer).and_then(|(id, metadata)| {
             Ok((id, decide_end(&metadata.entry, metadata.pending_state.is_some(), end, env)?))
         });
-        match decided {
+        match decision {
             Ok((id, TransactionDecision::Write(change))) => {
                 self.write(id, change, DeferredEvent::EndTxn, Some(request), env);
             }
@@ -336,7 +337,7 @@ impl TransactionCoordinator {
             Ok((_, TransactionDecision::Abort)) => debug_assert!(false, "only a start fences"),
             Err(error) => {
                 log_request_error(end.transactional_id, error);
-                self.fail(DeferredEvent::EndTxn, Some(request), error);
+                self.fail_request(DeferredEvent::EndTxn, Some(request), error);
             }
         }
     }
@@ -368,8 +369,8 @@ impl TransactionCoordinator {
             .iter()
             .flat_map(|it| it.partitions.iter().map(|&partition| (it.topic, partition)));
         Ok(partitions.map(|(topic, partition)| {
-            let is_in = entry.has_partition(topic, partition);
-            let result = if is_in { Ok(()) } else { Err(TransactionError::NotInTransaction) };
+            let is_added = entry.has_partition(topic, partition);
+            let result = if is_added { Ok(()) } else { Err(TransactionError::NotInTransaction) };
             (topic, partition, result)
         }))
     }

@@ -45,9 +45,9 @@ impl TransactionFilter<'_> {
     fn passes(&self, id: &str, entry: &TransactionEntry, now: Timestamp) -> bool {
         let values = &entry.values;
         let is_open = values.state == TransactionState::Ongoing || values.state.is_prepared();
-        let is_long = |&ms: &i64| is_open && now.millis_since(values.started) > ms;
+        let is_older = |&ms: &i64| is_open && now.millis_since(values.started) > ms;
         self.states.is_none_or(|states| states.contains(&values.state))
-            && self.longer_than_ms.as_ref().is_none_or(is_long)
+            && self.longer_than_ms.as_ref().is_none_or(is_older)
             && self.matches.is_none_or(|matches| matches(id))
     }
 }
@@ -133,7 +133,7 @@ impl Inspect<'_> {
 
     /// Expires unused transactional ids.
     pub fn expire(&mut self, env: &TransactionEnv<'_>) {
-        while !self.0.expire(env) {}
+        while !self.0.expire_chunk(env) {}
     }
 
     /// Retries failed completion records, and resends the markers whose backoff has elapsed.

@@ -60,7 +60,7 @@ mod tests {
     use alloc::vec::Vec;
 
     #[test]
-    fn the_key_of_a_removed_value_finds_nothing() {
+    fn a_stale_key_finds_nothing_after_its_slot_is_reused() {
         let mut slots = GenerationalSlab::new();
         let (one, other) = (slots.insert("one"), slots.insert("other"));
         assert_eq!(slots.remove(one), Some("one"));

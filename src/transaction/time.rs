@@ -225,8 +225,8 @@ impl TransactionCoordinator {
         env: &TransactionEnv<'_>,
     ) {
         let Some(metadata) = self.ids.get_mut(id) else { return };
-        let Some(limit) = metadata.entry.values.timeout_at() else { return };
-        let due = env.now.saturating_add(limit.millis_since(env.time)).max(earliest);
+        let Some(timeout_at) = metadata.entry.values.timeout_at() else { return };
+        let due = env.now.saturating_add(timeout_at.millis_since(env.time)).max(earliest);
         // An earlier deadline is kept. When that deadline expires, the timeout is rescheduled.
         if due < metadata.timeout_deadline {
             let is_replacing = core::mem::replace(&mut metadata.timeout_deadline, due) != NEVER;
@@ -247,7 +247,7 @@ impl TransactionCoordinator {
             return;
         }
         match metadata.entry.values.timeout_at() {
-            Some(limit) if limit <= env.time => match self.abort(id, None, env) {
+            Some(timeout_at) if timeout_at <= env.time => match self.abort(id, None, env) {
                 Ok(()) => self.counters.timed_out += 1,
                 // The epoch is exhausted, and no new producer id is available yet.
                 Err(_) => {
@@ -260,10 +260,10 @@ impl TransactionCoordinator {
 
     /// Writes tombstones for the next chunk of expired transactional ids. Returns whether the
     /// expiration pass is finished.
-    pub(super) fn expire(&mut self, env: &TransactionEnv<'_>) -> bool {
-        let limit = env.time.saturating_add(self.config.expiration_ms.saturating_neg());
+    pub(super) fn expire_chunk(&mut self, env: &TransactionEnv<'_>) -> bool {
+        let cutoff = env.time.saturating_add(self.config.expiration_ms.saturating_neg());
         let (mut expired, mut bytes) = (Vec::new(), BATCH_HEADER_SIZE);
-        self.expiration_order.start_expiration(limit);
+        self.expiration_order.start_expiration(cutoff);
         for _ in 0..EXPIRATION_CHUNK {
             let Some((bucket, id)) = self.expiration_order.next_to_check() else { break };
             let Some(metadata) = self.ids.get_mut(id).filter(|it| it.expiration_bucket == bucket)
@@ -273,7 +273,7 @@ impl TransactionCoordinator {
             // The transactional id stays in a bucket until its tombstone is committed.
             self.expiration_order.put(id, metadata);
             let values = &metadata.entry.values;
-            if values.updated > limit
+            if values.updated > cutoff
                 || metadata.pending_state.is_some()
                 || !values.state.may_expire()
             {

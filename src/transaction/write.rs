@@ -210,7 +210,9 @@ impl TransactionCoordinator {
     ) {
         match (self.take_write(write.0), result) {
             (None, _) => {}
-            (Some(WriteContent::Change(transition)), Ok(())) => self.complete(transition, env),
+            (Some(WriteContent::Change(transition)), Ok(())) => {
+                self.apply_committed(transition, env);
+            }
             (Some(WriteContent::Change(transition)), Err(code)) => {
                 self.roll_back(&transition, code, env);
             }
@@ -234,7 +236,7 @@ impl TransactionCoordinator {
     }
 
     /// Applies a committed change. The response is emitted before the markers.
-    fn complete(&mut self, transition: Transition, env: &TransactionEnv<'_>) {
+    fn apply_committed(&mut self, transition: Transition, env: &TransactionEnv<'_>) {
         let Transition { id, change, event, request, .. } = transition;
         let Some(metadata) = self.ids.get_mut(id) else { return };
         let (values, before) = (change.values, metadata.entry.values);
@@ -297,7 +299,7 @@ impl TransactionCoordinator {
             (event == DeferredEvent::Aborted, metadata.entry.values.producer_epoch);
         // The epoch was bumped before the write, and the next attempt must not bump it again.
         metadata.has_failed_fence |= is_abort && epoch == change.values.producer_epoch;
-        self.fail(event, request, error);
+        self.fail_request(event, request, error);
         if event == DeferredEvent::InitProducerId && epoch == NO_EPOCH {
             // Deviation: Kafka keeps a new transactional id whose first record was refused, with
             // epoch -1.
@@ -317,7 +319,7 @@ impl TransactionCoordinator {
             let (event, request) = (transition.event, transition.request.take());
             let transactional_id = self.ids.get(transition.id).map(|metadata| &*metadata.id);
             warn!(transactional_id, "transaction record not committed in time");
-            self.fail(
+            self.fail_request(
                 event,
                 request,
                 TransactionError::from_write_error(ErrorCode::RequestTimedOut),
@@ -326,7 +328,7 @@ impl TransactionCoordinator {
     }
 
     /// Sends an error response to `request`, if there is one. `event` determines the response type.
-    pub(super) fn fail(
+    pub(super) fn fail_request(
         &mut self,
         event: DeferredEvent,
         request: Option<RequestId>,
@@ -350,7 +352,7 @@ impl TransactionCoordinator {
         self.uncommitted.clear();
         for key in self.writes.keys().collect::<Vec<_>>() {
             if let Some(WriteContent::Change(transition)) = self.take_write(key) {
-                self.fail(transition.event, transition.request, TransactionError::CLOSED);
+                self.fail_request(transition.event, transition.request, TransactionError::CLOSED);
             }
         }
     }

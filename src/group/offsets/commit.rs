@@ -90,7 +90,7 @@ impl OffsetStore {
             check_short_string(group_id.as_bytes(), "group id")?;
         }
         let index = found.unwrap_or_else(|| self.entry(group_id));
-        self.set_known(index, true);
+        self.set_created(index, true);
         records.reserve(commit.offsets.len(), RECORD_BYTES + commit.group_id.len());
         let (mut position, mut names_bytes_left) = (0, self.names_max_bytes);
         for run in commit.offsets.chunk_by(shares_value) {

@@ -395,12 +395,12 @@ impl Offsets {
             return false;
         }
         let (view, record_keys) = group.unzip();
-        let is_gone = self.runtime.journal.expire_offsets(group_id.into(), view, true, time);
-        if is_gone {
+        let is_deleted = self.runtime.journal.expire_offsets(group_id.into(), view, true, time);
+        if is_deleted {
             self.put_group_tombstones(group_id, record_keys);
         }
         self.runtime.journal.finish(GroupWriteKind::Plain, time);
-        is_gone
+        is_deleted
     }
 
     /// Deletes the offsets of deleted topics, given by name and id. During the load, the deletion

@@ -69,12 +69,12 @@ impl Slot {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct PageKey {
     topic: u32,
-    number: i32,
+    index: i32,
 }
 
 impl PageKey {
     const fn of(topic: u32, partition: i32) -> Self {
-        Self { topic, number: partition >> PAGE_BITS }
+        Self { topic, index: partition >> PAGE_BITS }
     }
 }
 
@@ -91,7 +91,7 @@ const MANY_BYTES: usize = heap::tree::<(PageKey, Vec<Slot>)>(0);
 
 impl Pages {
     pub(super) const fn new() -> Self {
-        Self::One(PageKey { topic: 0, number: 0 }, Vec::new())
+        Self::One(PageKey { topic: 0, index: 0 }, Vec::new())
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -105,7 +105,7 @@ impl Pages {
     pub(super) fn get(&self, topic: u32, partition: i32) -> Option<&Slot> {
         let key = PageKey::of(topic, partition);
         let slots = match self {
-            Self::One(present, slots) => (*present == key).then_some(slots)?,
+            Self::One(current, slots) => (*current == key).then_some(slots)?,
             Self::Many(pages) => pages.get(&key)?,
         };
         slots.get(find(slots, partition).ok()?)
@@ -116,7 +116,7 @@ impl Pages {
     pub(super) fn page_mut(&mut self, topic: u32, partition: i32) -> Option<&mut Vec<Slot>> {
         let key = PageKey::of(topic, partition);
         match self {
-            Self::One(present, slots) => (*present == key).then_some(slots),
+            Self::One(current, slots) => (*current == key).then_some(slots),
             Self::Many(pages) => pages.get_mut(&key),
         }
     }
@@ -128,17 +128,17 @@ impl Pages {
         &mut self,
         topic: u32,
         partition: i32,
-        more: impl FnOnce() -> usize,
+        additional: impl FnOnce() -> usize,
         bytes: &mut usize,
     ) -> Option<(&mut Slot, bool)> {
         let key = PageKey::of(topic, partition);
-        if let Self::One(present, slots) = self
-            && *present != key
+        if let Self::One(current, slots) = self
+            && *current != key
         {
             if slots.is_empty() {
-                *present = key;
+                *current = key;
             } else {
-                let page = (*present, core::mem::take(slots));
+                let page = (*current, core::mem::take(slots));
                 *self = Self::Many(BTreeMap::from([page]));
                 *bytes += MANY_BYTES;
             }
@@ -150,7 +150,7 @@ impl Pages {
         let (is_new_page, before) = (slots.is_empty(), page_bytes(slots));
         let index = find(slots, partition).unwrap_or_else(|index| {
             if slots.len() == slots.capacity() {
-                slots.reserve_exact(more().max(slots.len() / 8 + 1));
+                slots.reserve_exact(additional().max(slots.len() / 8 + 1));
             }
             slots.insert(index, Slot::vacant(partition));
             index
@@ -168,15 +168,15 @@ impl Pages {
         if slots.len() <= slots.capacity() / 4 {
             *bytes -= shrink(slots);
         }
-        let is_page_gone = slots.is_empty();
-        if is_page_gone && let Self::Many(pages) = self {
+        let is_page_removed = slots.is_empty();
+        if is_page_removed && let Self::Many(pages) = self {
             pages.remove(&PageKey::of(topic, partition));
             if pages.is_empty() {
                 *self = Self::new();
                 *bytes -= MANY_BYTES;
             }
         }
-        is_page_gone
+        is_page_removed
     }
 
     /// Returns the slots of the topics `first..=last` in order, each with the key of its topic.

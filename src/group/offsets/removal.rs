@@ -63,9 +63,9 @@ impl<U: HeapSize, T> Journal<U, T, OffsetStore> {
             return false;
         }
         let view = group.unwrap_or(&GroupView::SIMPLE);
-        let (keys, has_no_others) = self.store.expired(group_id, view, now);
+        let (keys, all_expired) = self.store.expired(group_id, view, now);
         self.delete_offsets(keys);
-        let is_deleted = has_no_others && may_delete_group && view.is_unused();
+        let is_deleted = all_expired && may_delete_group && view.is_unused();
         if is_deleted {
             self.store.mark_deleted(group_id);
         } else {
@@ -169,7 +169,7 @@ impl OffsetStore {
         now: Timestamp,
     ) -> (Vec<Key>, bool) {
         let Some(group) = self.find(group_id) else { return (Vec::new(), true) };
-        let (base, mut has_no_others) =
+        let (base, mut all_expired) =
             (view.expiry_base(), self.pending_keys(group).next().is_none());
         let mut keys = Vec::new();
         let mut subscribed: Option<(u32, bool)> = None;
@@ -186,12 +186,12 @@ impl OffsetStore {
                         }
                     };
             keys.extend(is_expired.then_some(key));
-            has_no_others &= is_expired;
+            all_expired &= is_expired;
         }
         if !keys.is_empty() {
             info!(group = %group_id, offsets = keys.len(), "offsets have expired");
         }
-        (keys, has_no_others)
+        (keys, all_expired)
     }
 
     /// Schedules the expiration of a group, if it is empty. O(log groups).
@@ -213,7 +213,7 @@ impl OffsetStore {
     /// Marks a group as deleted. Its offsets are deleted separately.
     pub(in crate::group) fn mark_deleted(&mut self, group_id: Text<'_>) {
         if let Some(index) = self.find(group_id) {
-            self.set_known(index, false);
+            self.set_created(index, false);
             self.reschedule_expiration(index);
         }
     }

@@ -16,7 +16,7 @@ pub(super) enum ChangeKind {
     /// The pending offset of this producer.
     Pending(i64),
     /// The previous value of the group's `is_created`.
-    Known(bool),
+    Created(bool),
 }
 
 /// The undo entry of a change.
@@ -41,7 +41,7 @@ impl UndoLog for OffsetStore {
                 ChangeKind::Committed => {}
                 ChangeKind::Removed => self.clear_slot(key, self.undo_start),
                 ChangeKind::Pending(_) => self.release(key),
-                ChangeKind::Known(_) => self.release_group(key.group),
+                ChangeKind::Created(_) => self.release_group(key.group),
             }
             self.undo_start = self.undo_start.wrapping_add(1);
         }
@@ -60,10 +60,10 @@ impl UndoLog for OffsetStore {
                     self.offset_metadata.release(after.metadata);
                     self.release(key);
                 }
-                ChangeKind::Known(was_known) => {
+                ChangeKind::Created(was_created) => {
                     if let Some(group) = self.groups.get_mut(key.group) {
-                        group.is_known = was_known;
-                        if was_known && group.offsets == 0 {
+                        group.is_created = was_created;
+                        if was_created && group.offsets == 0 {
                             self.schedule_expiration(key.group, NEXT_EXPIRATION);
                         }
                     }
@@ -87,11 +87,11 @@ impl OffsetStore {
 
     fn restore_slot(&mut self, key: Key, before: Slot) {
         let keeps_slot =
-            !before.is_vacant() || self.change_of(&before, key, self.changes.len()).is_some();
+            !before.is_vacant() || self.undo_index(&before, key, self.changes.len()).is_some();
         let Some(group) = self.groups.get_mut(key.group) else { return };
         let entry = group.pages.entry(key.topic, key.partition, || 1, &mut self.bytes);
-        let Some((present, _)) = entry else { return };
-        let after = core::mem::replace(present, before);
+        let Some((current, _)) = entry else { return };
+        let after = core::mem::replace(current, before);
         self.offset_metadata.release(after.metadata);
         if after.is_vacant() != before.is_vacant() {
             self.update_offset_counts(key.group, before.is_vacant());
@@ -120,7 +120,7 @@ impl OffsetStore {
     }
 
     /// Returns the index of the undo entry that wrote `slot`, if that index is less than `below`.
-    fn change_of(&self, slot: &Slot, key: Key, below: usize) -> Option<usize> {
+    fn undo_index(&self, slot: &Slot, key: Key, below: usize) -> Option<usize> {
         let index = slot.change.wrapping_sub(self.undo_start) as usize;
         let change = self.changes.get(index).filter(|_| index < below)?;
         let is_same_slot =
@@ -135,7 +135,7 @@ impl OffsetStore {
         mut slot: &'a Slot,
     ) -> Option<&'a Slot> {
         let mut below = self.changes.len();
-        while let Some(index) = self.change_of(slot, key, below) {
+        while let Some(index) = self.undo_index(slot, key, below) {
             slot = &self.changes.get(index)?.before;
             below = index;
         }

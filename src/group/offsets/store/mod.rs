@@ -42,14 +42,14 @@ pub(super) struct Group {
     /// The number of pending offsets and undo entries that refer to the group's key.
     references: u32,
     /// The group was created by a commit and not deleted since. It exists even without offsets.
-    is_known: bool,
+    is_created: bool,
     /// The next expiration has to check the group, even if it has no offsets.
     needs_check: bool,
 }
 
 impl Group {
     const fn exists(&self) -> bool {
-        self.is_known || self.offsets > 0
+        self.is_created || self.offsets > 0
     }
 }
 
@@ -179,7 +179,7 @@ impl OffsetStore {
             | GroupRecord::LegacyOffsetCommit { key, value } => {
                 if let Some(value) = value {
                     let group = self.entry(key.group_id);
-                    self.set_known(group, true);
+                    self.set_created(group, true);
                     let fields = core::iter::once(value.partition_fields(key.partition));
                     self.write(group, key.topic, value, fields, producer_id);
                 } else if let Some(group) = self.find(key.group_id)
@@ -208,8 +208,8 @@ impl OffsetStore {
             .filter(|((id, _), _)| *id == producer_id)
         {
             self.set_pending(producer_id, key, Slot::vacant(key.partition));
-            let present = self.committed(key).map(|present| present.sequence);
-            if is_committed && wins(slot.sequence, present) {
+            let current = self.committed(key).map(|current| current.sequence);
+            if is_committed && wins(slot.sequence, current) {
                 self.offset_metadata.retain(slot.metadata, 1);
                 self.set(key, slot);
             }
@@ -233,13 +233,13 @@ impl OffsetStore {
                 due: NEVER,
                 offsets: 0,
                 references: 0,
-                is_known: false,
+                is_created: false,
                 needs_check: false,
             }
         })
     }
 
-    fn topic(&mut self, name: Text<'_>) -> u32 {
+    fn intern_topic(&mut self, name: Text<'_>) -> u32 {
         let name = name.as_bytes();
         self.topics.find_or_insert(name, || {
             self.bytes += topic_bytes(name);
@@ -312,14 +312,14 @@ impl OffsetStore {
     }
 
     #[inline]
-    pub(super) fn set_known(&mut self, index: u32, is_known: bool) {
-        let Some(group) = self.groups.get_mut(index).filter(|group| group.is_known != is_known)
+    pub(super) fn set_created(&mut self, index: u32, is_created: bool) {
+        let Some(group) = self.groups.get_mut(index).filter(|group| group.is_created != is_created)
         else {
             return;
         };
-        group.is_known = is_known;
+        group.is_created = is_created;
         group.references += 1;
-        let (key, kind) = (Key { group: index, ..Key::FIRST }, ChangeKind::Known(!is_known));
+        let (key, kind) = (Key { group: index, ..Key::FIRST }, ChangeKind::Created(!is_created));
         self.changes.push_back(Change { key, kind, before: Slot::vacant(key.partition) });
     }
 
@@ -344,7 +344,7 @@ impl OffsetStore {
         offsets: impl ExactSizeIterator<Item = PartitionFields> + Clone,
         producer_id: Option<i64>,
     ) {
-        let topic = self.topic(topic);
+        let topic = self.intern_topic(topic);
         let metadata = self.offset_metadata.intern(value);
         self.offset_metadata.retain(metadata, offsets.len());
         let (commit_time, mut sequence) = (value.commit_time.as_millis(), self.sequence);
@@ -360,7 +360,7 @@ impl OffsetStore {
         }
         while let Some(slot) = self.overwrite(group, topic, &mut slots) {
             // Most requests list the partitions of a topic in order.
-            let more = || {
+            let additional = || {
                 let mut last = slot.partition;
                 let follows = |next: &Slot| {
                     let previous = core::mem::replace(&mut last, next.partition);
@@ -368,7 +368,7 @@ impl OffsetStore {
                 };
                 1 + slots.clone().take_while(follows).count()
             };
-            self.replace(key(&slot), slot, more);
+            self.replace(key(&slot), slot, additional);
         }
         self.schedule_expiration(group, self.expires_at(value));
     }
@@ -385,10 +385,10 @@ impl OffsetStore {
         let (mut slot, mut change) = (slots.next()?, self.position());
         let pages = &mut self.groups.get_mut(group)?.pages;
         let Some(page) = pages.page_mut(topic, slot.partition) else { return Some(slot) };
-        while let Some(present) = committed_in(page, slot.partition) {
+        while let Some(current) = committed_in(page, slot.partition) {
             let key = Key { group, topic, partition: slot.partition };
-            self.changes.push_back(Change { key, kind: ChangeKind::Committed, before: *present });
-            *present = Slot { change, ..slot };
+            self.changes.push_back(Change { key, kind: ChangeKind::Committed, before: *current });
+            *current = Slot { change, ..slot };
             (slot, change) = (slots.next()?, change.wrapping_add(1));
         }
         Some(slot)
@@ -411,14 +411,14 @@ impl OffsetStore {
     }
 
     /// Like `set`, but schedules no expiration. `additional` is as for [`Pages::entry`].
-    fn replace(&mut self, key: Key, mut slot: Slot, more: impl FnOnce() -> usize) {
+    fn replace(&mut self, key: Key, mut slot: Slot, additional: impl FnOnce() -> usize) {
         slot.change = self.position();
         let Some(group) = self.groups.get_mut(key.group) else { return };
-        let entry = group.pages.entry(key.topic, key.partition, more, &mut self.bytes);
-        let Some((present, is_new_page)) = entry else { return };
+        let entry = group.pages.entry(key.topic, key.partition, additional, &mut self.bytes);
+        let Some((current, is_new_page)) = entry else { return };
         let kind = if slot.is_vacant() { ChangeKind::Removed } else { ChangeKind::Committed };
-        let had_offset = !present.is_vacant();
-        self.changes.push_back(Change { key, kind, before: core::mem::replace(present, slot) });
+        let had_offset = !current.is_vacant();
+        self.changes.push_back(Change { key, kind, before: core::mem::replace(current, slot) });
         if is_new_page && let Some(topic) = self.topics.get_mut(key.topic) {
             topic.references += 1;
             topic.groups.insert(key.group);
@@ -431,12 +431,12 @@ impl OffsetStore {
     /// Updates the counts for an added or deleted offset. A group without offsets becomes due for
     /// the next expiration.
     #[cold]
-    fn update_offset_counts(&mut self, index: u32, is_gone: bool) {
+    fn update_offset_counts(&mut self, index: u32, is_removed: bool) {
         let Some(group) = self.groups.get_mut(index) else { return };
-        group.offsets = if is_gone { group.offsets - 1 } else { group.offsets + 1 };
-        self.offsets = if is_gone { self.offsets - 1 } else { self.offsets + 1 };
+        group.offsets = if is_removed { group.offsets - 1 } else { group.offsets + 1 };
+        self.offsets = if is_removed { self.offsets - 1 } else { self.offsets + 1 };
         let key_bytes = heap::long_key_bytes(&group.name);
-        self.bytes = if is_gone { self.bytes - key_bytes } else { self.bytes + key_bytes };
+        self.bytes = if is_removed { self.bytes - key_bytes } else { self.bytes + key_bytes };
         if group.offsets == 0 {
             self.schedule_expiration(index, NEXT_EXPIRATION);
         }
@@ -464,9 +464,9 @@ impl OffsetStore {
     #[cold]
     fn set_due(&mut self, index: u32, at: i64) {
         let Some(group) = self.groups.get_mut(index) else { return };
-        let former = core::mem::replace(&mut group.due, at);
-        if former != NEVER {
-            self.due.remove(&(former, index));
+        let previous = core::mem::replace(&mut group.due, at);
+        if previous != NEVER {
+            self.due.remove(&(previous, index));
         }
         if at != NEVER {
             self.due.insert((at, index));
@@ -495,7 +495,7 @@ impl OffsetStore {
     pub(super) fn reschedule_expiration(&mut self, index: u32) {
         let Some(group) = self.groups.get_mut(index) else { return };
         group.needs_check = false;
-        let is_unused = group.offsets == 0 && group.is_known;
+        let is_unused = group.offsets == 0 && group.is_created;
         let earliest = self.slots(index, None).map(|(_, slot)| self.due_at(slot)).min();
         self.set_due(index, if is_unused { NEXT_EXPIRATION } else { earliest.unwrap_or(NEVER) });
         self.remove_if_unused(index);
@@ -590,8 +590,8 @@ impl OffsetStore {
 
     /// Removes a group without offsets and references.
     fn remove_if_unused(&mut self, index: u32) {
-        let is_unused = |group: &Group| {
-            group.pages.is_empty() && group.references == 0 && !group.is_known && !group.needs_check
+        let is_unused = |it: &Group| {
+            it.pages.is_empty() && it.references == 0 && !it.is_created && !it.needs_check
         };
         if self.groups.get(index).is_some_and(is_unused) {
             self.set_due(index, NEVER);
