@@ -463,6 +463,20 @@ fn an_observer_that_is_a_voter_after_a_truncation_starts_an_election() {
 }
 
 #[test]
+fn an_observer_that_is_a_voter_after_a_truncation_flushes_and_fetches_again() {
+    let mut config = config();
+    config.can_become_voter = false;
+    let mut host = Host::start(config, storage(&[1, 2, 3], &[(9, 4)], led_by(2)));
+    let others = ControlRecord::Voters(VoterSet::new([2, 3].map(voter)));
+    host.fetch(2, records(vec![batch(10, 11, 5), control(12, 5, vec![others])], 0));
+    assert!(host.replica.is_observer() && !flushes(&host));
+    host.fetch(2, diverging(12, 5));
+    assert_eq!(truncate(&mut host), 12);
+    assert!(!host.replica.is_observer() && flushes(&host));
+    assert_eq!(next_fetch(&mut host).2, (12, 5));
+}
+
+#[test]
 fn the_high_watermark_does_not_fall_with_a_new_leader() {
     let mut host = Host::follower();
     host.fetch(2, empty_fetch_response(Some(9)));

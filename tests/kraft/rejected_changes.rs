@@ -275,12 +275,17 @@ fn an_endpoint_that_does_not_fit_into_a_voters_record_is_rejected() {
     // Upper-cased, each of these characters has six bytes instead of two.
     let [longest, too_long] = [5_461, 5_462].map(|count| "\u{390}".repeat(count));
     let long_host = "h".repeat(32_768);
-    for (name, host, is_rejected) in
-        [(&*longest, "h", false), (&*too_long, "h", true), ("OTHER", &*long_host, true)]
-    {
-        let endpoint = Endpoint::new(ListenerName::normalised(name).unwrap(), host, 1);
+    let endpoint = |name: &str, host| Endpoint::new(ListenerName::normalised(name).unwrap(), host, 1);
+    let many = |count| (0..count).map(|it| endpoint(&format!("L{it}"), &long_host[..1_000])).collect();
+    for (added, is_rejected) in [
+        (vec![endpoint(&longest, "h")], false),
+        (vec![endpoint(&too_long, "h")], true),
+        (vec![endpoint("OTHER", &long_host)], true),
+        (many(120), false),
+        (many(140), true),
+    ] {
         let with_endpoint =
-            |known: Endpoints| Endpoints::new(known.iter().cloned().chain([endpoint.clone()]));
+            |known: Endpoints| Endpoints::new(known.iter().chain(&added).cloned());
         let (add, update) = (add_voter(key(4)), update_voter(key(2)));
 
         let mut quorum = Quorum::caught_up([1, 2, 3]);

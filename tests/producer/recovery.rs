@@ -148,6 +148,31 @@ fn a_snapshot_that_is_neither_loaded_nor_dropped_is_skipped() {
     assert_eq!(rebuild.next_step(&mut states), Some(replay(0, 0, 10)));
 }
 
+/// The transaction's marker follows the snapshot, and its producer has expired before the
+/// truncation.
+#[test]
+fn a_snapshot_with_an_open_transaction_is_followed_by_a_replay_even_if_the_state_was_empty() {
+    for (current_txn_first_offset, next) in [(5, replay(10, 10, 15)), (-1, RebuildStep::Write(15))] {
+        let entry = SnapshotEntry {
+            producer_id: 1,
+            producer_epoch: 0,
+            last_sequence: 0,
+            last_offset: 5,
+            offset_delta: 0,
+            timestamp: 0,
+            coordinator_epoch: -1,
+            current_txn_first_offset,
+        };
+        let mut states = with_snapshots(&[10]);
+        states.set_map_end_offset(20);
+        let mut rebuild =
+            states.rebuild([0, 10], 0, 15, MissingSnapshots::Scan, ReloadFrom::Newest);
+        assert_eq!(rebuild.next_step(&mut states), Some(RebuildStep::Load(10)));
+        states.load_snapshot(10, [entry], Timestamp::from_millis(0)).unwrap();
+        assert_eq!(rebuild.next_step(&mut states), Some(next));
+    }
+}
+
 #[test]
 fn inconsistent_snapshots_are_not_loaded() {
     let plain = SnapshotEntry {
