@@ -58,7 +58,7 @@ pub(in crate::group) struct InitialDelay {
     pub(super) delay_ms: i32,
     /// By how much the delay may still be extended, in milliseconds.
     pub(super) remaining_ms: i32,
-    /// Whether a new member has joined during the current delay.
+    /// Whether a new member has joined during the current delay, so that another delay follows.
     pub(super) is_extended: bool,
 }
 
@@ -91,10 +91,10 @@ pub(in crate::group) struct ClassicGroup {
     /// The sorted ids of the consumer protocol members whose removal downgraded the group. They did
     /// not leave voluntarily, so they may still send heartbeats.
     pub(in crate::group) fenced_consumers: Box<[Box<str>]>,
-    /// The heap size of `topics` and of the assignments, as of the last [recount](Self::recount).
+    /// The heap size of `topics`, `fenced_consumers` and the assignments, as last computed.
     pub(super) generation_bytes: usize,
-    /// The mean size of a member's assignment. Set when the group's record exceeds a batch, and
-    /// cleared when the group becomes empty. Not persisted.
+    /// The mean size of a member's assignment, to estimate whether a new member fits. Set when the
+    /// group's record exceeds a batch, and cleared when the group becomes empty. Not persisted.
     pub(super) oversized_assignment_bytes: Option<u32>,
 }
 
@@ -109,7 +109,7 @@ pub(in crate::group) struct Downgrade {
 }
 
 impl ClassicGroup {
-    /// Creates an empty group. `seed` seeds the hash tables whose keys clients choose.
+    /// Creates an empty group. `seed` seeds the hash tables with client-chosen keys.
     pub(in crate::group) fn new(seed: u64, now: Timestamp) -> Self {
         Self {
             state: ClassicGroupState::Empty,
@@ -146,7 +146,7 @@ impl ClassicGroup {
             || self.members.iter().all(|(_, _, member)| member.synced_assignment.is_none())
     }
 
-    /// Whether the removal of this member of the consumer protocol has downgraded the group.
+    /// Whether this consumer protocol member was fenced by the removal that downgraded the group.
     pub(in crate::group) fn has_fenced(&self, member_id: &str) -> bool {
         self.fenced_consumers.binary_search_by(|id| (**id).cmp(member_id)).is_ok()
     }
@@ -156,7 +156,7 @@ impl ClassicGroup {
         self.protocol_type.as_deref() == Some(protocol_type)
     }
 
-    /// Queues the timers of a group that a rollback has restored.
+    /// Re-queues the timers of a group that a rollback has restored.
     pub(in crate::group) fn resume_timers(
         &mut self,
         group: GroupKey,
@@ -167,8 +167,8 @@ impl ClassicGroup {
             .each_slot(|key, slot| timers.resume(&mut slot.session, session_timer(group, key)));
     }
 
-    /// Recomputes `generation_bytes`. Topics and assignments grow only in steps that visit all
-    /// members, and each such step calls this. O(members and topics).
+    /// Recomputes `generation_bytes`. Call it whenever topics or assignments may have grown.
+    /// O(members and topics), as are all operations that grow them.
     pub(super) fn recount(&mut self) {
         let topics = self.topics.as_ref().map_or(0, |topics| {
             let names = topics.iter().map(|topic| heap::allocation(topic.len()));
@@ -257,7 +257,7 @@ pub(in crate::group) struct ClassicGroupMut<'c> {
     pub(in crate::group) config: &'c ClassicConfig,
     pub(in crate::group) batch_max_bytes: usize,
     pub(in crate::group) runtime: &'c mut dyn ClassicRuntime,
-    /// Groups that may have lost their last member.
+    /// Groups that may have become empty, to be registered for offset expiration.
     pub(in crate::group) emptied: &'c mut Vec<GroupKey>,
     pub(in crate::group) now: Monotonic,
     pub(in crate::group) time: Timestamp,

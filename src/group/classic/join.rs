@@ -28,7 +28,7 @@ pub(in crate::group) const SKIP_ASSIGNMENT: i16 = 9;
 /// The timeout of a new member's first `JoinGroup`, regardless of its session timeout.
 const NEW_MEMBER_JOIN_TIMEOUT_MS: i32 = 300_000;
 
-/// A static member that has rejoined under a new member id, with the state to roll back to.
+/// A static member's rejoin under a new member id, with the state to restore if its write fails.
 #[derive(Clone, Debug)]
 pub(in crate::group) struct StaticRejoin {
     pub(super) request: RequestId,
@@ -69,7 +69,7 @@ impl ClassicConfig {
     }
 }
 
-/// An empty group accepts any non-empty protocol type and protocol list.
+/// Validates a first member's protocols: the protocol type and the list must not be empty.
 pub(in crate::group) const fn check_first_protocols(
     join: &JoinGroup<'_>,
 ) -> Result<(), ClassicGroupError> {
@@ -121,8 +121,7 @@ impl ClassicGroupMut<'_> {
         Ok(self.rejoin_member(key, request, join))
     }
 
-    /// Enforces `group.max.size`: rejects a client that does not fit, and removes it from the
-    /// group.
+    /// Enforces `group.max.size`: rejects a client over the limit, and removes it from the group.
     #[cold]
     fn enforce_max_size(
         &mut self,
@@ -130,8 +129,8 @@ impl ClassicGroupMut<'_> {
         join: &JoinGroup<'_>,
     ) -> Result<(), ClassicGroupError> {
         let members = &self.group.members;
-        // Deviation: a static member is looked up by its instance id. Kafka treats one that has
-        // lost its member id as a new member, so a full group rejects it permanently.
+        // Deviation: a static member is looked up by its instance id. Kafka treats a restarted
+        // static member as a new member, so a full group rejects it permanently.
         let key = join.instance_id.and_then(|id| members.find_instance(id)).or(key_by_id);
         let joiner = match key.and_then(|key| members.member(key)) {
             None => Joiner::Stranger,
@@ -351,7 +350,7 @@ impl ClassicGroupMut<'_> {
         let mut response = self.group.join_response(it.key, skip_assignment);
         response.skip_assignment = skip_assignment;
         if !it.can_skip_assignment {
-            // Without `SkipAssignment`, the leader must not learn that it is the leader.
+            // Without `SkipAssignment`, send the old leader id, so that the member does not assign.
             response.leader.clone_from(&it.former_leader);
         }
         self.group.members.set_join(it.key, None);

@@ -22,7 +22,7 @@ use crate::sort::sort;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::group) struct Awaiting {
     pub(in crate::group) request: RequestId,
-    /// The request has had an error response after a failed write. It still counts as awaiting.
+    /// An error response was sent after a failed write. The request still counts as awaiting.
     pub(in crate::group) has_response: bool,
 }
 
@@ -103,7 +103,7 @@ impl Member {
     }
 }
 
-/// The entry of a member id, which is pending or belongs to a member.
+/// The entry of a member id: a member, or a pending member id (KIP-394).
 #[derive(Clone, Debug)]
 pub(in crate::group) struct MemberSlot {
     pub(in crate::group) id: Arc<str>,
@@ -177,7 +177,7 @@ impl HeapSize for Members {
 }
 
 impl Members {
-    /// `seed` seeds the hash tables whose keys clients choose.
+    /// `seed` seeds the hash tables with client-chosen keys.
     pub(in crate::group) fn new(seed: u64) -> Self {
         Self {
             slots: Registry::new(seed),
@@ -192,8 +192,8 @@ impl Members {
         }
     }
 
-    /// Whether the counts and indexes agree with a recount. Debug builds check after each call, so
-    /// this allocates nothing and skips a large group.
+    /// Whether the counts and indexes match recomputed values. Debug builds check this after each
+    /// operation, so it allocates nothing and skips a large group.
     pub(in crate::group) fn is_consistent(&self) -> bool {
         let count =
             |is_counted: fn(&Member) -> bool| self.iter().filter(|(.., it)| is_counted(it)).count();
@@ -241,7 +241,7 @@ impl Members {
         self.slots.find(member_id).map(MemberKey)
     }
 
-    /// The static member with this instance id.
+    /// The key of the static member with this instance id.
     pub(in crate::group) fn find_instance(&self, instance_id: &str) -> Option<MemberKey> {
         self.instances.get(instance_id).copied()
     }

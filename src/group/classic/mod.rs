@@ -11,7 +11,7 @@
 //! | `PreparingRebalance` | `CompletingRebalance` | all members have joined, or the join phase times out |
 //! | `PreparingRebalance` | `Empty` | the join phase ends, and no member is left |
 //! | `CompletingRebalance` | `Stable` | the leader's assignments are replicated |
-//! | `CompletingRebalance`, `Stable` | `PreparingRebalance` | a member joins, leaves, times out or changes, or the log refuses the assignments |
+//! | `CompletingRebalance`, `Stable` | `PreparingRebalance` | a member joins, leaves, times out or changes its metadata, or the log rejects the assignments |
 //!
 //! # Invariants
 //!
@@ -30,7 +30,7 @@
 //! - GC-11: only the leader receives the member list, and that list is complete.
 //! - GC-12: all assignments of a generation come from one `SyncGroup` of its leader.
 //! - GC-13: no member receives its assignment before the group's record is replicated.
-//! - GC-14: each request gets one response, or still waits for its group or for a write.
+//! - GC-14: each request gets exactly one response, or is waiting for its group or for a write.
 //! - GC-15, GC-16: the join and sync phases have a deadline as long as they wait for a member.
 //! - GC-17: a member without an awaiting request has a session deadline. Only a request from
 //!   that member, or a response to it, extends the deadline.

@@ -29,7 +29,7 @@ pub(in crate::group) struct Protocol {
 }
 
 impl Protocol {
-    /// Copies the metadata: a slice of the request would keep all of its buffer alive.
+    /// Copies the metadata: a slice would keep the whole request buffer alive.
     pub(in crate::group) fn new(name: Arc<str>, metadata: &[u8]) -> Self {
         Self { name, metadata: Bytes::copy_from_slice(metadata) }
     }
@@ -57,8 +57,8 @@ struct Count {
 
 /// How many members support each protocol.
 ///
-/// Deviation: a name that one member lists twice counts once. Kafka counts it twice, and then no
-/// protocol is shared by exactly all members: one faulty client stops the group.
+/// Deviation: a name that one member lists twice counts once. Kafka counts it twice, so the count
+/// never equals the member count, and one faulty client blocks the group.
 #[derive(Clone, Debug, Default)]
 pub(in crate::group) struct ProtocolCounts {
     counts: HashMap<Arc<str>, Count, FixedState>,
@@ -66,7 +66,7 @@ pub(in crate::group) struct ProtocolCounts {
 }
 
 impl ProtocolCounts {
-    /// `seed` seeds the hash table, whose keys clients choose.
+    /// `seed` seeds the hash table, which has client-chosen keys.
     pub(in crate::group) const fn new(seed: u64) -> Self {
         Self { counts: HashMap::with_hasher(FixedState::with_seed(seed)), list_serial: 0 }
     }
@@ -206,8 +206,8 @@ impl ClassicGroup {
         self.recount();
     }
 
-    /// Whether a static member's rejoin needs a rebalance. `former` is its previous protocol list.
-    /// O(bytes of the group).
+    /// Whether a static member's rejoin needs a rebalance. `old` is the member's previous protocol
+    /// list. O(size of the group).
     ///
     /// Deviation: Kafka keeps the assignment if the member subscribes to other topics
     /// (KAFKA-12759), and if it was restarted between the two rounds of a cooperative rebalance.
@@ -268,7 +268,7 @@ impl ClassicGroup {
     }
 }
 
-/// Each partition of a list, with the name of its topic.
+/// Flattens `topics` into pairs of topic name and partition index.
 fn partitions<'a>(topics: &List<'a, TopicPartitions<'a>>) -> impl Iterator<Item = (Text<'a>, i32)> {
     topics.iter().flat_map(|it| it.partitions.into_iter().map(move |index| (it.topic, index)))
 }
@@ -292,7 +292,7 @@ mod tests {
         {
             assert_eq!(select_protocol(members), Some("sticky"));
         }
-        // Equal buckets: the name with the first vote.
+        // In the same bucket, the name that got its first vote earlier wins.
         assert_eq!((bucket("a"), bucket("q")), (1, 1));
         assert_eq!(select_protocol([["q", "a"], ["a", "q"]]), Some("q"));
     }

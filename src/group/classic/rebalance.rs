@@ -187,8 +187,7 @@ impl ClassicGroupMut<'_> {
         }
         self.group.initial_delay = None;
         if !self.group.members.is_empty() && self.group.members.awaiting_join() == 0 {
-            // Only static members are left, and none has rejoined. Wait until their sessions
-            // expire.
+            // Only static members are left, and none has rejoined. Wait for their sessions to end.
             let timeout_ms = self.group.members.rebalance_timeout_ms();
             return self.set_phase_timer(timeout_ms.max(1));
         }
@@ -306,7 +305,7 @@ impl ClassicGroupMut<'_> {
         }
     }
 
-    /// The session of a member, or of a pending member id, has timed out.
+    /// Handles the session timeout of a member or of a pending member id.
     pub(in crate::group) fn session_timed_out(&mut self, key: MemberKey) {
         self.cancel_session(key);
         match self.group.members.member(key) {

@@ -41,7 +41,7 @@ impl ClassicGroupMut<'_> {
         self.rebalance("the group was loaded right after a downgrade");
     }
 
-    /// Writes the group with these assignments. O(bytes).
+    /// Writes the group's record, with `assignment` selecting each member's assignment. O(bytes).
     pub(super) fn write(&mut self, assignment: impl Fn(&Member) -> &Bytes) {
         let group = &*self.group;
         let protocol = group.protocol.as_deref();
@@ -75,10 +75,10 @@ impl ClassicGroupMut<'_> {
     }
 
     /// Removes members until the record with the leader's assignments fits into a batch. Members at
-    /// least twice the size of the smallest member go first, then the newest members. Returns
-    /// whether any member was removed. O(members log members).
+    /// least twice the size of the smallest member are removed first, then the newest members.
+    /// Returns whether any member was removed. O(members log members).
     ///
-    /// Deviation: in Kafka the group rebalances forever.
+    /// Deviation: in Kafka a group with an oversized record rebalances forever.
     pub(super) fn shrink_to_batch(&mut self) -> bool {
         let max = self.batch_max_bytes;
         let mut members: Vec<_> = self.group.member_sizes().enumerate().collect();

@@ -19,7 +19,7 @@ pub struct GroupProtocol<'a> {
     pub metadata: &'a Bytes,
 }
 
-/// `JoinGroup`.
+/// A `JoinGroup` request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of JoinGroupRequest")]
 #[doc(alias = "JoinGroupRequest")]
@@ -27,7 +27,7 @@ pub struct JoinGroup<'a> {
     /// The request version. From version 4 on, a dynamic member without an id gets
     /// `MEMBER_ID_REQUIRED`. From version 9 on, the response can set `SkipAssignment`.
     pub version: i16,
-    /// The group.
+    /// The group id.
     pub group_id: &'a str,
     /// The member id that the coordinator assigned, or an empty string.
     pub member_id: &'a str,
@@ -67,18 +67,18 @@ pub(in crate::group) const fn rebalance_timeout(rebalance_ms: i32, session_ms: i
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of SyncGroupRequestAssignment")]
 pub struct MemberAssignment<'a> {
-    /// The member.
+    /// The member's id.
     pub member_id: &'a str,
     /// The assignment. The coordinator copies it, so it may be a slice of the request buffer.
     pub assignment: &'a Bytes,
 }
 
-/// `SyncGroup`.
+/// A `SyncGroup` request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of SyncGroupRequest")]
 #[doc(alias = "SyncGroupRequest")]
 pub struct SyncGroup<'a> {
-    /// The group.
+    /// The group id.
     pub group_id: &'a str,
     /// The member's id.
     pub member_id: &'a str,
@@ -94,12 +94,12 @@ pub struct SyncGroup<'a> {
     pub assignments: &'a [MemberAssignment<'a>],
 }
 
-/// `Heartbeat`.
+/// A `Heartbeat` request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of HeartbeatRequest")]
 #[doc(alias = "HeartbeatRequest")]
 pub struct Heartbeat<'a> {
-    /// The group.
+    /// The group id.
     pub group_id: &'a str,
     /// The member's id.
     pub member_id: &'a str,
@@ -119,12 +119,12 @@ pub struct LeavingMember<'a> {
     pub instance_id: Option<&'a str>,
 }
 
-/// `LeaveGroup`.
+/// A `LeaveGroup` request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of LeaveGroupRequest")]
 #[doc(alias = "LeaveGroupRequest")]
 pub struct LeaveGroup<'a> {
-    /// The group.
+    /// The group id.
     pub group_id: &'a str,
     /// The members that leave. Below version 3 there is exactly one, and its result is the
     /// top-level error code.
@@ -221,7 +221,7 @@ pub enum ClassicGroupError {
     /// There is no group with this id.
     #[error("no such group")]
     NoSuchGroup,
-    /// The group that is to be described is of another type.
+    /// `DescribeGroups` was sent for a group that is not a classic group.
     #[error("not a classic group")]
     NotClassic,
     /// A string is too long for a record.
@@ -247,8 +247,7 @@ pub enum ClassicGroupError {
     /// The group is a share group or a streams group.
     #[error("the group is of another type")]
     OtherType,
-    /// The group has no member with this member id or instance id. The client joins as a new
-    /// member.
+    /// The group has no member with this member id or instance id. The client must join anew.
     #[error("the group has no such member")]
     UnknownMember,
     /// Another member has taken over the instance id.
@@ -257,7 +256,7 @@ pub enum ClassicGroupError {
     /// The request's generation is not the group's.
     #[error("generation {received}, but the group is at {current}")]
     Generation {
-        /// The value in the request.
+        /// The generation in the request.
         received: i32,
         /// The group's generation.
         current: i32,
@@ -268,7 +267,7 @@ pub enum ClassicGroupError {
     /// The client must rejoin with the member id in the response (KIP-394).
     #[error("a member joins with an id that it was given")]
     MemberIdRequired,
-    /// The group is full.
+    /// The group has reached `group.max.size`.
     #[error("the group has {max} members, as many as it may have")]
     Full {
         /// Kafka's `group.max.size`.

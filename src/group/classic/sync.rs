@@ -45,7 +45,7 @@ impl ClassicGroupMut<'_> {
                     }
                     if former.is_none() {
                         // An upgrade failed the leader's first `SyncGroup`, and was then rolled
-                        // back. The write of the leader's assignments may have completed meanwhile.
+                        // back. The completion of the assignment write may have been missed.
                         self.rebalance("an upgrade was rolled back");
                     }
                 }
@@ -110,7 +110,7 @@ impl ClassicGroupMut<'_> {
             let members = &mut self.group.members;
             let key = members.find(assigned.member_id);
             if let Some(member) = key.and_then(|key| members.member_mut(key)) {
-                // A slice of the request would keep all of its buffer alive.
+                // Copy: a slice would keep the whole request buffer alive.
                 member.next_assignment = if member.assignment == assigned.assignment {
                     member.assignment.clone()
                 } else {
@@ -124,8 +124,8 @@ impl ClassicGroupMut<'_> {
         ClassicEvent::Assigned { generation: self.group.generation }
     }
 
-    /// Completes the write of a generation's assignments. Does nothing if a later rebalance has
-    /// begun, which has failed the awaiting requests. Returns whether the group became stable.
+    /// Completes the write of a generation's assignments. Does nothing after a later rebalance has
+    /// begun and failed the awaiting requests. Returns whether the group became stable.
     pub(super) fn complete_assignment(
         &mut self,
         generation: i32,
@@ -204,7 +204,7 @@ impl ClassicGroupMut<'_> {
 pub(in crate::group) enum ClassicEvent {
     /// An awaiting request. Only a failed write or the commit of a downgrade affects it.
     Awaiting { key: MemberKey, request: RequestId },
-    /// A static member has rejoined.
+    /// The record with a static member's new member id is being written.
     Rejoined(Box<StaticRejoin>),
     /// The leader's assignments for this generation are being written.
     Assigned { generation: i32 },

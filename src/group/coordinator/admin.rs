@@ -30,7 +30,7 @@ pub struct ListedGroup<'a> {
     pub group_type: &'static str,
 }
 
-/// The filters of `ListGroups`. A group must match both filters; an empty one matches all groups.
+/// The filters of `ListGroups`. A group must match both; an empty filter matches all groups.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of ListGroupsRequest")]
 pub struct GroupFilter<'a> {
@@ -68,7 +68,7 @@ pub enum DeleteGroupError {
     /// This coordinator does not serve the group at the moment, or could not write.
     #[error("the coordinator is not available: {code}")]
     Coordinator {
-        /// The code for the response.
+        /// The error code of the response.
         code: ErrorCode,
     },
     /// The topology description plugin may still store a description for this streams group. The
@@ -78,7 +78,7 @@ pub enum DeleteGroupError {
 }
 
 impl DeleteGroupError {
-    /// The code that Kafka returns.
+    /// Returns Kafka's error code.
     pub const fn code(&self) -> ErrorCode {
         match self {
             Self::NoSuchGroup => ErrorCode::GroupIdNotFound,
@@ -110,7 +110,7 @@ impl GroupCoordinator {
     /// `ListGroups`: returns the groups that match `filter`. A change is visible once it is
     /// committed. O(groups + filter), and O(uncommitted changes).
     ///
-    /// Deviation: after a deletion that the log has refused, Kafka lists the group twice.
+    /// Deviation: after the log has rejected a group's deletion, Kafka lists the group twice.
     ///
     /// # Errors
     /// The top-level error code, if the partition is loading or the coordinator is closed. A broker

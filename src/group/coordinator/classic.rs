@@ -29,7 +29,7 @@ enum GroupLookup {
     Classic(GroupKey),
     /// A consumer group, which may have members of both protocols.
     Consumer(GroupKey),
-    /// No group, or a group that cannot have classic members now.
+    /// No group, an empty consumer group, or a group of another type.
     Other(Option<GroupKey>),
 }
 
@@ -53,7 +53,7 @@ impl ClassicRuntime for GroupRuntime {
     }
 }
 
-/// How a group is borrowed from the table.
+/// `GroupTable::get_mut` or `GroupTable::get_mut_for_timers`.
 type GetMut = fn(&mut GroupTable, GroupKey) -> Option<&mut Group>;
 
 impl GroupCoordinator {
@@ -97,7 +97,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// Checks a `JoinGroup` against the limits. A consumer group does this check itself.
+    /// Checks a `JoinGroup` against the limits. A non-empty consumer group does its own check.
     fn check_join_limits(
         &self,
         key: Option<GroupKey>,
@@ -197,7 +197,7 @@ impl GroupCoordinator {
             GroupLookup::Other(_) => Err(ClassicGroupError::UnknownMember),
         });
         let response = GroupResponse::Heartbeat(match result {
-            // Members must not rejoin while the partition is loading.
+            // Report success, so that members do not rejoin while the partition is loading.
             Err(ClassicGroupError::Coordinator { code: ErrorCode::CoordinatorLoadInProgress }) => {
                 Ok(())
             }
@@ -247,7 +247,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// Finds the group of a request, if this coordinator serves it. O(1).
+    /// Finds the group of a request. Fails while the coordinator is loading or closed. O(1).
     fn look_up(&self, group_id: &str) -> Result<GroupLookup, ClassicGroupError> {
         if group_id.is_empty() {
             return Err(ClassicGroupError::NoGroupId);
@@ -308,7 +308,7 @@ impl GroupCoordinator {
         })
     }
 
-    /// Finishes an operation on a classic group, which may leave a request awaiting.
+    /// Finishes an operation on a classic group. `event` is set if the response has to wait.
     fn finish_classic_operation(
         &mut self,
         event: Option<(Incarnation, ClassicEvent)>,
@@ -322,7 +322,7 @@ impl GroupCoordinator {
     }
 
     /// Completes a deferred event of a classic group. Does nothing if the group was migrated or
-    /// replaced, which has already completed its awaiting requests.
+    /// replaced: its awaiting requests have had their responses by then.
     pub(super) fn complete_classic(
         &mut self,
         group: Incarnation,
@@ -448,7 +448,7 @@ impl GroupCoordinator {
                     handle.set_timer(key, TimeoutKind::Sync, sync_ms);
                 }
             }
-            // Deviation: the join may still be committed. Kafka starts no session timeout.
+            // Deviation: the join may still commit, so start the session timer. Kafka does not.
             (Some((key, mut handle)), Err(WriteFailure::TimedOut)) => handle.sync_timers(key),
             (None, Ok(())) => self.cancel_displaced_timer(group, &member_id, met_deadline),
             _ => {}
@@ -459,7 +459,7 @@ impl GroupCoordinator {
     /// Cancels a timer of a member that now exists only in the undo entry of an uncommitted removal
     /// or downgrade, in case that change is rolled back. O(uncommitted changes).
     ///
-    /// Deviation: Kafka retries a refused removal, though the member has joined meanwhile.
+    /// Deviation: Kafka retries a rejected removal even if the member has rejoined meanwhile.
     fn cancel_displaced_timer(
         &mut self,
         incarnation: Incarnation,

@@ -66,7 +66,7 @@ pub struct GroupConfig {
     pub(super) offsets: OffsetsConfig,
     pub(super) classic: ClassicConfig,
     pub(super) consumer: ConsumerConfig,
-    /// `None` while streams groups are off.
+    /// `None` if streams groups are disabled.
     pub(super) streams: Option<StreamsConfig>,
     pub(super) retention_check_interval_ms: i64,
 }
@@ -105,7 +105,7 @@ impl GroupConfig {
         self
     }
 
-    /// How long a request waits until its write is replicated, in milliseconds: Kafka's
+    /// How long a request waits for its write to be replicated, in milliseconds: Kafka's
     /// `offsets.commit.timeout.ms`. By default 5000.
     #[must_use]
     pub const fn with_commit_timeout_ms(mut self, timeout_ms: i32) -> Self {
@@ -200,9 +200,9 @@ impl GroupConfig {
     /// [`GroupStats::bytes`](crate::group::GroupStats::bytes). By default 1 GiB.
     ///
     /// Existing groups, members and offsets may grow into a reserve, so that rebalances and
-    /// transactional commits continue. The reserve is an eighth of this limit, or of the loaded
-    /// size if that is larger. A consumer group whose topics exceed the reserve keeps its
-    /// assignment.
+    /// transactional commits continue. The reserve is an eighth of this limit, or of the memory in
+    /// use after the load if that is larger. A consumer group keeps its old assignment if a new
+    /// assignment would exceed the reserve.
     #[must_use]
     pub const fn with_bytes_max(mut self, bytes: usize) -> Self {
         self.offsets.limits.max.bytes = bytes;
@@ -290,16 +290,16 @@ impl GroupConfig {
         self
     }
 
-    /// Turns [streams groups](crate::group::streams) on: `streams` in Kafka's
-    /// `group.coordinator.rebalance.protocols`. By default they are off. A host that turns them on
-    /// calls [`poll`](super::GroupCoordinator::poll), not `poll_effect`.
+    /// Enables [streams groups](crate::group::streams): `streams` in Kafka's
+    /// `group.coordinator.rebalance.protocols`. By default they are disabled. A host that enables
+    /// them must call [`poll`](super::GroupCoordinator::poll), not `poll_effect`.
     #[must_use]
     pub fn with_streams_groups(mut self, config: StreamsConfig) -> Self {
         self.streams = Some(config);
         self
     }
 
-    /// The config of streams groups, if they are on.
+    /// Returns the config of streams groups, or `None` if they are disabled.
     pub const fn streams_groups(&self) -> Option<&StreamsConfig> {
         self.streams.as_ref()
     }

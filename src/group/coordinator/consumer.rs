@@ -82,8 +82,8 @@ impl GroupCoordinator {
         group.heartbeat(request, heartbeat, needs_target, env.random)
     }
 
-    /// Finds the consumer group of a heartbeat. A member that joins creates it, or upgrades a
-    /// classic group. Also returns whether an upgrade has left the group in need of a new target.
+    /// Finds the consumer group of a heartbeat. A joining member creates the group, or upgrades a
+    /// classic group. Also returns whether the upgraded group needs a new target assignment.
     fn get_or_create_consumer_group(
         &mut self,
         heartbeat: &ConsumerHeartbeat<'_>,
@@ -132,7 +132,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// Handles a heartbeat with epoch -1 or -2.
+    /// Handles a heartbeat with member epoch -1 (leave) or -2 (a static member leaves temporarily).
     fn handle_leave(
         &mut self,
         heartbeat: &ConsumerHeartbeat<'_>,
@@ -159,7 +159,7 @@ impl GroupCoordinator {
     /// group is downgraded.
     ///
     /// Deviation: a removal that exceeds a batch is split, and does not downgrade the group. Each
-    /// part has its own group epoch, so the log may end after any part. Kafka writes one batch.
+    /// part bumps the group epoch, so it is valid if later parts are lost. Kafka writes one batch.
     ///
     /// # Errors
     /// `EpochOverflow`, if the group epoch would overflow. Nothing changed.
@@ -239,9 +239,9 @@ impl GroupCoordinator {
         }
     }
 
-    /// Sets a group's config overrides; the default value removes them. The group need not exist.
-    /// The host calls this for each group with configs before it calls [`loaded`](Self::loaded),
-    /// and when they change.
+    /// Sets a group's config overrides; default `settings` remove them. The group need not exist.
+    /// The host calls this for each group with overrides before it calls [`loaded`](Self::loaded),
+    /// and whenever the overrides change.
     pub fn configure(&mut self, group_id: &str, settings: GroupSettings) {
         if settings == GroupSettings::default() {
             self.per_type.consumer_overrides.remove(group_id);

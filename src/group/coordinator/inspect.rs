@@ -1,4 +1,4 @@
-//! Test hooks for replaying traces of Kafka's coordinator. Hosts do not need them.
+//! Test hooks for replaying traces of Kafka's coordinator. A broker does not need them.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -49,7 +49,7 @@ impl InspectGroups<'_> {
         group.is_some_and(|(_, group)| group.backoff.end_for_resolution(env.now))
     }
 
-    /// Ends a group's back-off of assignments. Returns whether the group was backing off.
+    /// Ends a group's back-off of target assignments. Returns whether the group was backing off.
     pub fn end_rebalance_backoff(&mut self, group_id: &str, env: &GroupEnv<'_>) -> bool {
         let group = self.0.groups.find_mut(group_id);
         group.is_some_and(|(_, group)| group.backoff.end_for_rebalance(env.now))
@@ -82,7 +82,7 @@ impl InspectGroups<'_> {
         }
     }
 
-    /// The kind of a timer, its group and its member.
+    /// The parts of Kafka's key for a timer: the timeout kind, the group id and the member id.
     fn name_of(&self, key: TimerKey) -> Option<(&'static str, Box<str>, Box<str>)> {
         let group = self.0.groups.get(key.group())?;
         let (kind, member) = match (key, &group.kind) {
@@ -125,7 +125,7 @@ impl InspectGroups<'_> {
         groups.map(|(_, group)| Box::from(&*group.id)).collect()
     }
 
-    /// A consumer group as it is now, committed or not.
+    /// Describes a consumer group, including uncommitted changes.
     pub fn consumer_group(
         &self,
         group_id: &str,
@@ -148,7 +148,7 @@ impl InspectGroups<'_> {
         records.map(|(key, value)| (key.into(), value.map(Into::into))).collect()
     }
 
-    /// The streams groups as they are now, in no particular order.
+    /// All streams groups, including uncommitted changes, in no particular order.
     pub fn streams_groups(&self) -> impl Iterator<Item = (&str, InspectedStreamsGroup)> {
         self.0.groups.iter().filter_map(|(_, group)| {
             let config = self.0.per_type.streams.config(&group.id);

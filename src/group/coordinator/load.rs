@@ -25,8 +25,7 @@ impl GroupCoordinator {
     ///
     /// # Errors
     /// [`GroupRecordError`]. Nothing changed; continue with the next record. [`stats`](Self::stats)
-    /// counts the skipped records. Deviation: after a corrupt record Kafka serves no group of the
-    /// partition.
+    /// counts the skipped records. Deviation: in Kafka a corrupt record fails the whole load.
     pub fn replay(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), GroupRecordError> {
         self.replay_at(self.loading.offset.wrapping_add(1), key, value)
     }
@@ -108,7 +107,7 @@ impl GroupCoordinator {
 
     /// Replays the record of a classic group, or its tombstone.
     ///
-    /// Deviation: in Kafka that tombstone removes a group of any type.
+    /// Deviation: in Kafka that tombstone removes a group of any type, not only a classic group.
     fn replay_classic(&mut self, id: &str, record: Option<&GroupMetadataValue<'_>>) {
         if let Some(record) = record {
             let group = load_classic_group(record, self.config.offsets.hash_seed);
@@ -182,7 +181,7 @@ impl GroupCoordinator {
     /// Replays any other record of an unsupported group. Only the key is decoded.
     ///
     /// # Errors
-    /// The `error` of the record, if its key type is unknown.
+    /// Returns `error` if the key type is unknown.
     fn replay_unsupported_record(
         &mut self,
         key: &[u8],

@@ -1,7 +1,7 @@
 //! The coordinator of one `__consumer_offsets` partition: requests in, writes and responses out.
 //!
-//! Only this module knows all group types. For each operation it looks up the group, borrows it
-//! through the handle of its type, and finishes the operation.
+//! Only this module depends on all group types. For each operation (a request or a timeout) it
+//! looks up the group, borrows it through the handle of its type, and queues the resulting records.
 
 mod admin;
 mod classic;
@@ -51,7 +51,7 @@ enum DeferredEvent {
     /// Sends this response, or an error response of the same API if the write failed.
     Respond(RequestId, GroupResponse),
     Classic(Incarnation, ClassicEvent),
-    /// Re-arms the timer if the removal of its member is rolled back.
+    /// A member timer has fired. The timer is re-armed if the member's removal is rolled back.
     TimerFired(FiredTimer),
     /// Responds to a classic member of a consumer group.
     ClassicMember(Box<ClassicMemberResponse>),
@@ -64,9 +64,10 @@ type GroupRuntime = Runtime<Undo, DeferredEvent, GroupOutput, OffsetStore>;
 /// The coordinator of the groups of one partition of `__consumer_offsets`, under one coordinator
 /// epoch.
 ///
-/// It does no I/O, and keeps all groups in memory. The host owns the log, the clock and the
-/// connections: it passes requests in, and executes the resulting [outputs](GroupOutput) in order.
-/// A request gets its response when everything that it depends on is committed.
+/// It does no I/O, and keeps all groups in memory. The host (the broker that embeds it) owns the
+/// log, the clock and the connections: it passes requests in, and executes the resulting
+/// [outputs](GroupOutput) in order. A response is sent once the records it depends on are
+/// committed.
 ///
 /// The [module](super) lists what a host calls, and when.
 ///
@@ -148,7 +149,7 @@ pub struct GroupCoordinator {
     per_type: PerType,
     /// The subscribed topics of all groups.
     subscriptions: Subscriptions,
-    /// The last write that began before the latest metadata image change.
+    /// The last write that was created before the latest metadata image change.
     last_write_before_image: GroupWriteId,
     loading: LoadState,
     /// Deleted topics that may still have committed offsets: the offset tombstones are not known to
@@ -156,7 +157,7 @@ pub struct GroupCoordinator {
     deleted_topics: Vec<ChangedTopic>,
     /// The last write with offset tombstones for deleted topics.
     last_topic_deletion: GroupWriteId,
-    /// Groups that may have lost their last member, or that are new.
+    /// Groups that are new or may have become empty, to be registered for offset expiration.
     emptied: Vec<GroupKey>,
     next_expiration: Option<Deadline>,
     /// Where the offset expiration in progress resumes.
@@ -199,7 +200,7 @@ impl GroupCoordinator {
             let error = ClassicGroupError::Coordinator { code: ErrorCode::NotCoordinator };
             handle.group.fail_awaiting(error, |request, it| handle.runtime.respond(request, it));
         });
-        // The failed operations may have written, and set timers.
+        // Failing the deferred events may have queued writes and set timers, so close again.
         self.runtime.close();
     }
 
@@ -231,9 +232,9 @@ impl GroupCoordinator {
         }
     }
 
-    /// Reports the partition's high watermark: all records below `offset` are committed. Responses
-    /// wait for it. A host without replication calls this after each [result](Self::appended), with
-    /// the log end offset.
+    /// Reports the partition's high watermark: all records below `offset` are committed. This
+    /// releases the responses that wait for those records. A host without replication calls this
+    /// after each [append](Self::appended), with the log end offset.
     ///
     /// Report only a high watermark of the coordinator's own leader epoch. A broker that has become
     /// a follower truncates its log, and its high watermark then advances over the new leader's
@@ -306,8 +307,8 @@ impl GroupCoordinator {
     /// Completes the deferred events whose writes have committed or failed.
     fn complete_deferred(&mut self, env: &GroupEnv<'_>) {
         while let Some((event, result)) = self.runtime.journal.poll_completed() {
-            // A timed-out write is not rolled back, so a member that has the removed member's id
-            // now is a new member, and must not get the old timer.
+            // Re-arm a fired timer only after a rollback. A timed-out write is not rolled back, so
+            // a member that now has the removed member's id is new, and has its own timers.
             let is_refused =
                 !matches!(result, Ok(()) | Err(WriteFailure::TimedOut | WriteFailure::Closed));
             match event {
@@ -382,7 +383,7 @@ impl GroupCoordinator {
         (key, Undo::Group { key, before })
     }
 
-    /// Removes a group, with its timers. Returns the undo entry.
+    /// Removes a group; its queued timers are skipped when they expire. Returns the undo entry.
     fn remove_group(&mut self, key: GroupKey) -> Option<Undo> {
         let before = self.groups.remove(key)?;
         self.subscriptions.remove(&before.id);

@@ -1,5 +1,5 @@
-//! The coordinator code that is generic over [`GroupType`]: borrowing a group, replaying its
-//! records, and fencing its members.
+//! The coordinator code that consumer and streams ("modern") groups share through [`GroupType`]:
+//! borrowing a group, replaying its records, and fencing its members.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -24,7 +24,7 @@ use crate::group::subscriptions::UnusedHash;
 use crate::metadata::ImageChanges;
 use crate::sort::sort_by_key;
 
-/// A group type that the coordinator serves.
+/// Connects a [`GroupType`] to its variants of [`Kind`] and [`Undo`], and to its configs.
 pub(super) trait ServedType: GroupType {
     fn kind(group: ModernGroup<Self>) -> Kind;
     fn of(kind: &Kind) -> Option<&ModernGroup<Self>>;
@@ -109,7 +109,7 @@ impl ServedType for Streams {
 /// The coordinator-wide state of each group type.
 #[derive(Clone, Debug)]
 pub(super) struct PerType {
-    /// The configs of consumer groups that override the broker's.
+    /// The per-group config overrides of consumer groups, by group id.
     pub(super) consumer_overrides: HashMap<Box<str>, GroupSettings, FixedState>,
     pub(super) resolutions: RegexResolutions,
     pub(super) streams: StreamsState,
@@ -186,8 +186,8 @@ impl GroupCoordinator {
         self.create_group(Some(key), id, self.new_modern::<K>());
     }
 
-    /// Replays a record. Unless it is a tombstone, it creates the group, replacing a group of
-    /// another type.
+    /// Replays a record. Any record but a tombstone creates a missing group, and replaces a group
+    /// of another type.
     pub(super) fn replay_modern<K: ServedType>(
         &mut self,
         id: &str,
@@ -223,7 +223,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// Fences the member whose timer is due.
+    /// Fences a member whose timer has expired.
     pub(super) fn member_timed_out(
         &mut self,
         group: GroupKey,

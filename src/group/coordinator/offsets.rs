@@ -26,7 +26,7 @@ use crate::topic::TopicIdPartition;
 /// The placeholder state timestamp of a group without a group record, until the load finishes.
 const NOT_LOADED: Timestamp = Timestamp::from_millis(i64::MIN);
 
-/// The work budget of one `expire_offsets` call, in offsets, and the fixed cost of each group.
+/// The work budget of one `expire_offsets` call, and the extra cost of each group, in offsets.
 const EXPIRATION_OFFSETS: usize = 16_384;
 const EXPIRATION_OFFSETS_PER_GROUP: usize = 32;
 
@@ -34,7 +34,7 @@ impl GroupCoordinator {
     /// `OffsetCommit`. O(partitions).
     ///
     /// A client that is not a member may commit for a group that does not exist, which creates a
-    /// simple group.
+    /// simple group: a classic group without members, which only stores offsets.
     pub fn commit_offsets(
         &mut self,
         request: RequestId,
@@ -107,8 +107,8 @@ impl GroupCoordinator {
 
     /// `OffsetFetch`, for one group. O(partitions).
     ///
-    /// Without `require_stable` it responds at once with the replicated offsets, after scanning the
-    /// uncommitted member changes. Otherwise the response waits for all earlier writes.
+    /// Without `require_stable` it responds at once with the replicated offsets, and validates the
+    /// member against the committed state. Otherwise the response waits for all earlier writes.
     pub fn fetch_offsets(
         &mut self,
         request: RequestId,
@@ -125,7 +125,7 @@ impl GroupCoordinator {
             self.runtime.check_offsets_available()?;
             self.runtime.journal.store.fetch(fetch, view, Some(env.image))
         };
-        // A fetch depends only on its member, so the rest of the group is not rolled back.
+        // A fetch validates only its member, so only that member's committed state is computed.
         let read_as = |member: Option<(i32, bool)>| {
             let assignment_epoch = &|_: &OffsetToCommit<'_>| None;
             let member = member.map(|(epoch, is_classic)| MemberView {
@@ -154,7 +154,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// `OffsetDelete`, for partitions by topic and index. O(partitions).
+    /// `OffsetDelete`. `partitions` are pairs of topic name and partition index. O(partitions).
     pub fn delete_offsets(
         &mut self,
         request: RequestId,

@@ -20,7 +20,7 @@ use crate::request_id::RequestId;
 
 /// An action for the host, from [`poll`](GroupCoordinator::poll). Execute outputs in order.
 ///
-/// A new variant is emitted only for a feature that the host has turned on, so a host may treat an
+/// A new variant is emitted only for a feature that the host has enabled, so a host may treat an
 /// unknown variant as a bug.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -158,9 +158,9 @@ pub enum GroupEffect {
     Append(GroupWrite),
     /// Send the response to a request.
     Answer {
-        /// The request.
+        /// The host's id of the request.
         request: RequestId,
-        /// Its response.
+        /// The response.
         answer: GroupAnswer,
     },
     /// As [`GroupOutput::ResolveRegexes`].
@@ -168,7 +168,7 @@ pub enum GroupEffect {
         /// The request whose principal decides which topics are visible. Its response does not wait
         /// for the resolution.
         request: RequestId,
-        /// The group.
+        /// The group id.
         group: Box<str>,
         /// All regular expressions that the group's members subscribe to.
         expressions: Vec<Box<str>>,

@@ -18,7 +18,7 @@ use crate::group::subscriptions::UnusedHash;
 use crate::sort::sort_by_key;
 use crate::time::Monotonic;
 
-/// A group backs off after the rollback of an assignment with at least this many records.
+/// A group backs off if an assignment or migration of at least this many records is rolled back.
 const BACKOFF_MIN_RECORDS: usize = 100;
 
 #[derive(Clone, Debug)]
@@ -42,7 +42,7 @@ impl Undo {
         }
     }
 
-    /// The group as it was before the change.
+    /// Returns the state of `group` before this entry's change; `None` if it did not exist.
     fn before<'a>(&'a self, group: Option<CommittedGroup<'a>>) -> Option<CommittedGroup<'a>> {
         match self {
             Self::Group { before, .. } => before.as_deref().map(CommittedGroup::of),
@@ -91,8 +91,8 @@ impl GroupCoordinator {
         self.rolled_back.clear();
     }
 
-    /// Rolls back a write that the log has refused, and all later writes. O(changes log changes),
-    /// and O(members) for a group that is restored as a whole or has members of both protocols.
+    /// Rolls back a write that the log has rejected, and all later writes. O(n log n) in the
+    /// changes, and O(members) for a group that is restored whole or has members of both protocols.
     pub(super) fn roll_back_write(
         &mut self,
         write: GroupWriteId,
@@ -195,7 +195,7 @@ impl GroupCoordinator {
         }
         let is_empty = |group: &&Group| K::of(&group.kind).is_some_and(ModernGroup::is_empty);
         if let Some(group) = self.groups.get(key).filter(is_empty) {
-            // Offset expiration may have unscheduled the group while it had a member.
+            // Offset expiration may have stopped tracking the group while it had a member.
             self.runtime.journal.store.schedule_empty_group((*group.id).into(), None);
         }
     }
@@ -240,7 +240,7 @@ impl GroupCoordinator {
             self.rolled_back.push(group);
         }
         let Some(mut group) = before else { return };
-        // The old timer queue entries have been popped in the meantime, or will be skipped.
+        // While the group was removed, the timer queue may have dropped the group's entries.
         match &mut group.kind {
             Kind::Classic(classic) => classic.resume_timers(key, &mut self.runtime.timers),
             Kind::Consumer(consumer) => consumer.resume_timers(key, &mut self.runtime.timers),

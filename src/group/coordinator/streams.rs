@@ -1,4 +1,4 @@
-//! The requests to streams groups, and the coordinator's side of the topology description barrier.
+//! The requests to streams groups, and the epochs and events for the topology description plugin.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeSet, VecDeque};
@@ -27,10 +27,10 @@ use crate::request_id::RequestId;
 #[derive(Clone, Debug)]
 pub(super) struct StreamsState {
     default: EffectiveConfig,
-    /// The configs of the groups that override the broker's.
+    /// The effective configs of the groups with overrides, by group id.
     overrides: HashMap<Box<str>, EffectiveConfig, FixedState>,
     has_plugin: bool,
-    /// The [`DescriptionEvent`]s that the host has not polled.
+    /// The ids of the groups with a `Changed` [`DescriptionEvent`] that the host has not polled.
     changed: BTreeSet<Box<str>>,
     written: VecDeque<DescriptionEvent>,
 }
@@ -60,8 +60,8 @@ impl StreamsState {
         self.has_plugin && stored != DescriptionEpochs::NONE.stored
     }
 
-    /// Queues a `Changed` event for each group whose topology epochs these changes alter. Call it
-    /// while the changes are applied, before any rollback.
+    /// Queues a `Changed` event for each group whose topology epochs differ from those in its undo
+    /// entries, `changes`. Call it before these entries are rolled back.
     pub(super) fn queue_epoch_changes<'u>(
         &mut self,
         changes: impl Iterator<Item = &'u Undo>,
@@ -109,7 +109,7 @@ impl GroupCoordinator {
     /// reports its tasks, receives its assignment, or leaves. The response comes from
     /// [`poll`](Self::poll); [`poll_effect`](Self::poll_effect) cannot return it.
     ///
-    /// The host must first check that the feature `streams.version` is on (else
+    /// The host must first check that the feature `streams.version` is enabled (else
     /// `UNSUPPORTED_VERSION`), and that the client may read the group and describe the
     /// [topics](crate::group_record::StreamsTopology::topics) of its topology.
     ///
@@ -138,7 +138,7 @@ impl GroupCoordinator {
         self.respond(request, GroupResponse::StreamsGroupHeartbeat(result));
     }
 
-    /// Checks that requests of streams groups are served now. O(1).
+    /// Checks that streams groups are enabled and that the coordinator is available. O(1).
     ///
     /// # Errors
     /// `Disabled`; `Unavailable` while the partition is loading, and after the coordinator is
@@ -208,9 +208,9 @@ impl GroupCoordinator {
         }
     }
 
-    /// Sets the config overrides of a streams group; the default value removes them. The group need
-    /// not exist. The host calls this for each group with `streams.*` configs before it calls
-    /// [`loaded`](Self::loaded), and when they change. They apply from the next heartbeat on.
+    /// Sets a streams group's config overrides, from its next heartbeat on; default `settings`
+    /// remove them. The group need not exist. The host calls this for each group with `streams.*`
+    /// configs before it calls [`loaded`](Self::loaded), and whenever the configs change.
     pub fn configure_streams(&mut self, group_id: &str, settings: StreamsSettings) {
         let overrides = &mut self.per_type.streams.overrides;
         match self.config.streams.as_ref().filter(|_| settings != StreamsSettings::default()) {
@@ -276,7 +276,7 @@ impl GroupCoordinator {
         changed.or_else(|| written.pop_front())
     }
 
-    /// Applies a record of a streams group.
+    /// Replays a record of a streams group.
     pub(super) fn replay_streams(
         &mut self,
         key: &[u8],
@@ -284,7 +284,7 @@ impl GroupCoordinator {
     ) -> Result<(), GroupRecordError> {
         let record = StreamsGroupRecord::decode(key, value)?;
         if record.value == StreamsRecordValue::Metadata(None) {
-            // As in Kafka, this removes the group: the tombstone of its topology comes later.
+            // As in Kafka, this tombstone removes the group, though the topology's comes later.
             let topology = change_of(StreamsRecordValue::Topology(None));
             self.replay_modern(record.group_id, topology, true);
         }

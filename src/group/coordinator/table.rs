@@ -39,7 +39,7 @@ pub(super) enum Kind {
     Unsupported(UnsupportedGroup),
 }
 
-/// Sums over groups.
+/// The usage and counts of groups, summed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Totals {
     pub(super) usage: Usage,
@@ -49,7 +49,7 @@ pub(super) struct Totals {
 }
 
 impl Totals {
-    /// Adds a group or subtracts it, depending on `update`.
+    /// Adds a group to the totals or subtracts it, depending on `update`.
     fn count(&mut self, group: &Group, update: impl Fn(&mut usize, usize)) {
         let (members, pending) = match &group.kind {
             Kind::Classic(group) => (group.members.len(), group.members.pending()),
@@ -130,7 +130,7 @@ impl GroupTable {
         totals
     }
 
-    /// Marks `key`, which may be vacant, as borrowed, and subtracts its group from the totals.
+    /// Marks `key`, which may have no group, as borrowed, and subtracts its group from the totals.
     fn borrow(&mut self, key: Option<GroupKey>) {
         if self.borrowed != key {
             debug_assert!(self.is_consistent(), "the indexes of a group are out of date");
@@ -142,7 +142,7 @@ impl GroupTable {
         }
     }
 
-    /// Whether the indexes of the group that was last changed agree with a recount.
+    /// Whether the counts and indexes of the last borrowed group match recomputed values.
     pub(super) fn is_consistent(&self) -> bool {
         self.borrowed.and_then(|key| self.get(key)).is_none_or(|group| match &group.kind {
             Kind::Classic(group) => group.members.is_consistent(),
@@ -169,8 +169,8 @@ impl GroupTable {
         self.groups.get_mut(key.0)
     }
 
-    /// Like `get_mut`, for a caller that changes only timers. The totals do not count those, so
-    /// this saves recounting two groups.
+    /// Like `get_mut`, for a caller that changes only timers. The totals do not include timers, so
+    /// this skips updating the totals.
     pub(super) fn get_mut_for_timers(&mut self, key: GroupKey) -> Option<&mut Group> {
         self.groups.get_mut(key.0)
     }
@@ -206,7 +206,7 @@ impl GroupTable {
         self.groups.restore(key.0, group);
     }
 
-    /// Returns the slot of a timer. `None` if its group or member is gone.
+    /// Returns the field that stores a timer. `None` if the timer's group or member was removed.
     pub(super) fn timer(&mut self, key: TimerKey) -> Option<&mut Option<Timer>> {
         match (&mut self.get_mut(key.group())?.kind, key) {
             (Kind::Classic(group), TimerKey::Group(_)) => Some(&mut group.phase_timer),
@@ -263,7 +263,7 @@ pub(super) enum RecordScope {
 #[derive(Clone, Debug)]
 pub(super) struct UnsupportedGroup {
     pub(super) kind: UnsupportedType,
-    /// The ids of its members.
+    /// The member ids; `id_bytes` is their heap size.
     pub(super) members: BTreeSet<Box<[u8]>>,
     pub(super) id_bytes: usize,
 }

@@ -35,7 +35,7 @@ struct NewMember {
     owned: Vec<TopicIdPartition>,
 }
 
-/// Why a member may own a partition, the strongest reason first.
+/// A member's claim to a partition during an upgrade, the strongest claim first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Claim {
     /// The member consumes the partition, and keeps it.
@@ -58,12 +58,12 @@ impl Claim {
 pub(in crate::group) struct Upgrade {
     members: Vec<NewMember>,
     epoch: i32,
-    /// No rebalance was in progress.
+    /// The classic group was stable, and all members had received their assignments.
     was_reconciled: bool,
 }
 
 impl Upgrade {
-    /// Converts a classic group.
+    /// Prepares the upgrade of a classic group, without changing it.
     ///
     /// Deviation: Kafka fails with an error that is fatal for the new consumer in three cases:
     /// during the group's first rebalance, if a member does not support the last generation's
@@ -89,8 +89,8 @@ impl Upgrade {
             return Err(refused);
         }
         backoff.may_rebalance(env.now)?;
-        // Deviation: Kafka assumes that members own their targets, and gives a partition to a
-        // second consumer.
+        // Deviation: Kafka assumes that members own exactly their target assignments, and may give
+        // a partition to a second consumer.
         if !classic.owners_are_known() {
             let code = ErrorCode::CoordinatorLoadInProgress;
             return Err(ConsumerGroupError::Unavailable { code });
@@ -147,11 +147,11 @@ impl Upgrade {
     }
 }
 
-/// Whether each partition of a group's topics is in the target of a member that subscribes to it.
-/// Requires that no two targets overlap.
+/// Whether each partition of a group's topics is in the target assignment of a member that
+/// subscribes to the topic. Requires that no two target assignments overlap.
 ///
-/// Deviation: Kafka does not check this. If a static member causes the upgrade, an unfinished
-/// assignment stays the target.
+/// Deviation: Kafka does not check this, so if a static member causes the upgrade, an incomplete
+/// assignment remains the target assignment.
 fn is_fully_assigned(group: &ConsumerGroup, image: &dyn MetadataImage) -> bool {
     let topics = group.specific.topics().filter_map(|name| image.topic_by_name(name));
     let partitions = topics.filter_map(|topic| usize::try_from(topic.partition_count()).ok());
@@ -197,8 +197,8 @@ fn convert(group: &ClassicGroup, image: &dyn MetadataImage) -> Option<(Vec<NewMe
     sort(&mut claimed);
     let mut has_unrevoked = false;
     for claimants in claimed.chunk_by(|(one, ..), (next, ..)| one == next) {
-        // If all claimants were assigned the partition, the first owns it. Otherwise the strongest
-        // claim wins.
+        // If no claimant has to revoke the partition, the first by member id owns it. Otherwise the
+        // strongest claim wins.
         let is_held = claimants.iter().any(|&(.., claim)| claim.is_revoking());
         let &(partition, index, claim) =
             claimants.iter().min_by_key(|&&(.., claim)| is_held.then_some(claim))?;
@@ -300,8 +300,8 @@ impl ConsumerGroupMut<'_> {
     }
 
     /// Writes the tombstones of the consumer group. Returns the stable classic group that replaces
-    /// it, in which each member is assigned its target. The sorted `leavers` are skipped; `joiner`
-    /// is the static member that has rejoined with the classic protocol.
+    /// it, in which each member has its target assignment. Omits `leavers`, which must be sorted.
+    /// `joiner` is the id of the static member that has rejoined with the classic protocol.
     pub(super) fn downgrade(
         &mut self,
         leavers: &[MemberKey],

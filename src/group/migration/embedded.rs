@@ -1,4 +1,4 @@
-//! The embedded protocol: the subscriptions and assignments of classic members.
+//! The consumer embedded protocol: the subscriptions and assignments of classic members.
 
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -11,7 +11,7 @@ use crate::metadata::{MetadataImage, TopicView};
 use crate::sort::{sort, sort_by_key};
 use crate::topic::TopicIdPartition;
 
-/// Resolves partitions to topic ids, sorted and distinct. Skips topics that do not exist.
+/// Resolves topic names to ids, skipping unknown topics. The result is sorted and distinct.
 pub(super) fn known_partitions<'a>(
     topics: impl Iterator<Item = TopicPartitions<'a>>,
     image: &dyn MetadataImage,
@@ -52,7 +52,7 @@ pub(super) fn assignment_bytes(
         user_data: None,
     };
     let mut bytes = Vec::new();
-    // Names of topics that exist are short enough.
+    // Cannot fail: the name of an existing topic is never too long to encode.
     _ = assignment.encode(&mut bytes);
     bytes.into()
 }

@@ -138,15 +138,14 @@ impl ConsumerGroupMut<'_> {
         Ok(JoinOutcome::Respond(event.into()))
     }
 
-    /// Whether the group is downgraded if this member rejoins with the classic protocol.
+    /// Whether the group is downgraded if this static member rejoins with the classic protocol.
     fn downgrades_with(&self, key: MemberKey) -> bool {
         self.group.member(key).is_some_and(|member| member.metadata().classic.is_none())
             && self.group.classic_members() + 1 == self.group.len()
             && self.may_downgrade(self.group.len())
     }
 
-    /// `SyncGroup`: the member receives its assigned partitions. The request's own assignments are
-    /// ignored.
+    /// `SyncGroup`: returns the member's assigned partitions. Ignores the request's assignments.
     pub(in crate::group) fn sync_classic_member(
         &mut self,
         request: RequestId,
@@ -157,8 +156,8 @@ impl ConsumerGroupMut<'_> {
         let member = group.member(key).ok_or(unknown)?;
         let classic = member.metadata().classic.as_ref().ok_or(unknown)?;
         let first = classic.protocols.first().ok_or(unknown)?;
-        // Deviation: a member that joined before the upgrade sends the protocol that its classic
-        // group had selected. Kafka fails fatally unless that is the member's first protocol.
+        // Deviation: a member that joined before the upgrade sends its classic group's protocol.
+        // Kafka returns a fatal error unless that is the member's first protocol.
         let has_joined_here = member.timers.get(TimeoutKind::Sync).is_some();
         let accepted = if has_joined_here { 1 } else { classic.protocols.len() };
         let is_accepted =

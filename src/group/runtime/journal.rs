@@ -16,11 +16,11 @@ use crate::error_code::ErrorCode;
 use crate::group::heap::{self, HeapSize};
 use crate::time::Timestamp;
 
-/// Why the records of a request are not committed, or are not known to be.
+/// Why a write failed or timed out. `Refused` has the error code with which the log rejected it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum WriteFailure {
     Refused(ErrorCode),
-    /// The log refused another request's records, in the same write or an earlier write.
+    /// The log rejected an earlier write, or a write shared with other requests.
     RefusedWithOthers,
     TimedOut,
     /// This broker does not coordinate the group any more.
@@ -55,8 +55,8 @@ impl WriteFailure {
     }
 }
 
-/// State that keeps its own undo entries, numbered in the order of their changes. The journal saves
-/// the position at the end of each operation, so callers need not report these changes.
+/// State that keeps its own undo entries, indexed by position in the order of the changes. The
+/// journal saves the position after each operation, so callers need not report these changes.
 pub(crate) trait UndoLog {
     /// The position after the last change. Positions wrap around.
     fn position(&self) -> u32;
@@ -64,7 +64,7 @@ pub(crate) trait UndoLog {
     fn commit_to(&mut self, position: u32);
     /// Rolls back the changes from a position on.
     fn roll_back_to(&mut self, position: u32);
-    /// The memory of its entries.
+    /// The heap size of the undo entries.
     fn undo_bytes(&self) -> usize;
 }
 
@@ -76,14 +76,14 @@ struct PendingWrite {
     timestamp: Timestamp,
     /// Empty once the host has polled the write.
     records: Records,
-    /// The offset after its last record, counted from 0 until it is appended.
+    /// The log offset after the write's last record. Relative to the base offset until appended.
     end_offset: i64,
-    /// How many operations have records in it.
+    /// How many operations have records in the write.
     operations: u32,
     /// The write exceeds the maximum batch size, because one operation could not be split.
     is_oversized: bool,
     undo: UndoSpan,
-    /// The memory of its records.
+    /// The heap size of the write's records.
     record_bytes: usize,
 }
 
@@ -94,7 +94,7 @@ struct UndoSpan {
     entries: usize,
     /// The heap memory of those entries.
     bytes: usize,
-    /// The store's positions before and after.
+    /// The store's [`UndoLog`] positions at the start and end of the span.
     store_start: u32,
     store_end: u32,
 }
@@ -111,7 +111,7 @@ impl UndoSpan {
 #[derive(Clone, Copy, Debug, Default)]
 struct Mark {
     records: RecordsSize,
-    /// From the start of the operation.
+    /// The undo entries from the start of the operation to this position.
     undo: UndoSpan,
 }
 
@@ -131,7 +131,7 @@ impl Mark {
 pub(crate) struct Operation {
     /// The first write with records of the operation; `None` if it has no records.
     first_write: Option<u64>,
-    /// The last write that it depends on.
+    /// The last write that must be committed before the operation completes.
     last_write: u64,
 }
 
@@ -174,7 +174,7 @@ pub(crate) struct Journal<U, T, S> {
     last_created: u64,
     last_committed: u64,
     high_watermark: i64,
-    /// The memory of the records and undo entries of `writes`.
+    /// The heap size of the records and undo entries of `writes`.
     write_bytes: usize,
     undo: VecDeque<U>,
     deferred: VecDeque<Deferred<T>>,
@@ -209,9 +209,8 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
         records.batch_bytes() <= self.max_batch_bytes
     }
 
-    /// Marks a point at which the log may end: the current operation's records so far are safe to
-    /// replay without its later records. An operation that does not fit into one batch is split at
-    /// such points.
+    /// Marks a point at which the current operation may be split: its records so far are valid even
+    /// if its later records never reach the log. Only an operation that exceeds a batch is split.
     pub(crate) fn split_point(&mut self) {
         let undo = UndoSpan { store_end: self.store.position(), ..self.current_span };
         let here = Mark { records: self.records.size(), undo };
@@ -256,7 +255,7 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
         Operation { first_write: first_write.or(Some(last_write)), last_write }
     }
 
-    /// Begins the next operation. Returns the undo entries of the previous operation.
+    /// Begins the next operation. Returns the span of the previous operation's undo entries.
     fn start_operation(&mut self) -> UndoSpan {
         let position = self.store.position();
         self.splits.clear();
@@ -265,8 +264,7 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
         UndoSpan { store_end: position, ..mem::replace(&mut self.current_span, next) }
     }
 
-    /// Moves records into the last write if that has room, else into a new write. Returns the
-    /// write's id.
+    /// Moves records into the last write if they fit, else into a new write. Returns the write id.
     fn enqueue(
         &mut self,
         kind: GroupWriteKind,
@@ -343,7 +341,7 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
         self.roll_back(self.current_span)
     }
 
-    /// Rolls back the last undo entries.
+    /// Rolls the store back, and removes the span `undo`, which must be last. Returns its entries.
     fn roll_back(&mut self, undo: UndoSpan) -> Vec<U> {
         self.store.roll_back_to(undo.store_start);
         self.start_operation();
@@ -360,7 +358,7 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
         self.writes.front().is_some_and(|first| first.id <= id.0)
     }
 
-    /// The next write for the log. There is none while one is in flight.
+    /// Returns the next write to append, or `None` while another write is in flight.
     pub(crate) fn poll_write(&mut self) -> Option<GroupWrite> {
         let next = self.writes.get_mut(self.appended).filter(|_| !self.is_in_flight)?;
         self.is_in_flight = true;
@@ -372,7 +370,7 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
         })
     }
 
-    /// Handles the append result of the write in flight: its first offset, or the log's error. The
+    /// Handles the append result of the write in flight: its base offset, or the log's error. The
     /// result of any other write is ignored.
     pub(crate) fn appended(
         &mut self,
@@ -411,7 +409,7 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
         Some(Rollback { undo: self.roll_back(undo), is_oversized })
     }
 
-    /// Advances the high watermark, which never decreases, and drops the undo entries below it.
+    /// Advances the high watermark, which never decreases. Drops committed writes' undo entries.
     pub(crate) fn committed(&mut self, high_watermark: i64) {
         self.high_watermark = self.high_watermark.max(high_watermark);
         while self.appended > 0
@@ -451,7 +449,7 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
         self.failed.extend(self.deferred.drain(..).map(|it| (it.event, WriteFailure::Closed)));
     }
 
-    /// The next deferred event that has failed, or else the next one whose writes are committed.
+    /// Pops the next failed deferred event, or else the next event whose writes are committed.
     pub(crate) fn poll_completed(&mut self) -> Option<(T, Result<(), WriteFailure>)> {
         if let Some((event, failure)) = self.failed.pop_front() {
             return Some((event, Err(failure)));
@@ -502,7 +500,7 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
             + self.store.undo_bytes()
     }
 
-    /// The memory that its empty buffers keep for the next writes. O(1).
+    /// The heap size of the unused buffer capacity that is kept for later writes. O(1).
     pub(crate) fn spare_bytes(&self) -> usize {
         self.records.heap_size()
             + heap::spare(&self.writes)

@@ -1,5 +1,4 @@
-//! Limits on what clients can create in one partition of `__consumer_offsets`, and how much of them
-//! is in use.
+//! Limits on what clients can create in a partition of `__consumer_offsets`, and the current usage.
 
 use core::ops::Add;
 use thiserror::Error;
@@ -54,7 +53,7 @@ pub enum GroupLimit {
 }
 
 impl GroupLimit {
-    /// The error code: a retriable one for a backlog of writes, else `when_full`.
+    /// The error code: `COORDINATOR_NOT_AVAILABLE` for a backlog of writes, else `when_full`.
     pub(in crate::group) const fn code(self, when_full: ErrorCode) -> ErrorCode {
         match self {
             Self::PendingBytes { .. } => ErrorCode::CoordinatorNotAvailable,
@@ -63,7 +62,7 @@ impl GroupLimit {
     }
 }
 
-/// Amounts of the limited resources: the current use, a request's increase, or the limits.
+/// Amounts of the limited resources: the current usage, what a request adds, or the limits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::group) struct Usage {
     pub(in crate::group) groups: usize,
@@ -121,7 +120,7 @@ impl Default for Limits {
     }
 }
 
-/// The limits, and how much of them is in use.
+/// The limits and the current usage.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::group) struct Quota {
     pub(in crate::group) limits: Limits,
@@ -170,9 +169,9 @@ pub struct GroupStats {
     pub groups: u64,
     /// All groups, including empty groups and groups that have only offsets.
     pub all_groups: u64,
-    /// The members of those groups.
+    /// The members of all groups, without pending member ids.
     pub members: u64,
-    /// Member ids that classic groups have given out, and that no client has joined with yet.
+    /// Pending member ids (KIP-394): issued by a classic group, and not yet used to join.
     pub pending_members: u64,
     /// Committed offsets of all groups.
     pub offsets: u64,
@@ -184,7 +183,7 @@ pub struct GroupStats {
     pub bytes: u64,
     /// The memory of uncommitted writes, including their undo entries.
     pub pending_bytes: u64,
-    /// Completed rebalances of classic groups: generations that the group leader has assigned.
+    /// Completed rebalances of classic groups: generations whose assignments were committed.
     pub generations: u64,
     /// Group epoch bumps of consumer and streams groups.
     pub epochs: u64,

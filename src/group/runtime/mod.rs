@@ -1,5 +1,5 @@
-//! The coordinator runtime of one partition of `__consumer_offsets`: the load, the uncommitted
-//! writes, the timers, the limits and the queue of effects. It is independent of the group types.
+//! The coordinator runtime of one partition of `__consumer_offsets`, for all group types: the load,
+//! uncommitted writes, timers, limits, and the queue of effects (actions for the broker to run).
 
 mod journal;
 mod limits;
@@ -85,12 +85,12 @@ impl<U: HeapSize, T, E, S: UndoLog> Runtime<U, T, E, S> {
         matches!(self.status, Status::Loading)
     }
 
-    /// Whether records of the log are still applied.
+    /// Whether the log is still being read. The load may continue until the log is committed.
     pub(super) const fn is_replaying(&self) -> bool {
         self.is_loading() && self.log_end_offset.is_none()
     }
 
-    /// Ends the replay at the end of the log. Returns whether it was under way.
+    /// Ends the replay at the log end offset. Returns whether the replay was in progress.
     pub(super) const fn end_replay(&mut self, log_end_offset: i64) -> bool {
         let was_replaying = self.is_replaying();
         if was_replaying {
@@ -120,8 +120,8 @@ impl<U: HeapSize, T, E, S: UndoLog> Runtime<U, T, E, S> {
         Quota { used, pending_bytes: self.journal.pending_bytes(), ..self.quota }
     }
 
-    /// Ends an operation: its records go to the log, and `event` is
-    /// [completed](Journal::poll_completed) when all that was written so far is committed.
+    /// Ends an operation: queues its records for the log, and defers `event`, which is
+    /// [completed](Journal::poll_completed) when all writes so far are committed.
     pub(super) fn finish(
         &mut self,
         kind: GroupWriteKind,
@@ -187,8 +187,7 @@ impl<G, U: From<G> + HeapSize, T, S: UndoLog> GroupJournal<G> for Journal<U, T, 
     }
 }
 
-/// The environment passed to each operation: clocks, metadata and randomness. The coordinator keeps
-/// none of it.
+/// The clocks, metadata and randomness for one operation. The coordinator keeps none of them.
 #[allow(clippy::exhaustive_structs, reason = "made by hosts, with all its parts")]
 pub struct GroupEnv<'a> {
     /// The monotonic time, for deadlines.

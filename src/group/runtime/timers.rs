@@ -12,7 +12,7 @@ pub(in crate::group) enum TimeoutKind {
     Session,
     /// The rebalance timeout: the member has not revoked its partitions.
     Rebalance,
-    /// The join timeout: a classic member of a consumer group has not re-joined.
+    /// The join timeout: a classic member of a consumer group has not rejoined.
     Join,
     /// The sync timeout: a classic member of a consumer group has joined but sent no `SyncGroup`.
     Sync,
@@ -36,7 +36,7 @@ impl TimerKey {
     }
 }
 
-/// A deadline. Equal times are ordered by when they were set.
+/// A deadline. Deadlines with equal times are ordered by when they were set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Deadline {
     at: Monotonic,
@@ -49,12 +49,12 @@ impl Deadline {
     }
 }
 
-/// A running timer. Its owner stores it, so that postponing it only updates a field and leaves the
-/// queue alone.
+/// A running timer. The group or member stores it, so that postponing the timer only updates a
+/// field, and does not touch the queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Timer {
     due: Deadline,
-    /// Its key in the queue: never later than `due`.
+    /// The timer's key in the queue: never later than `due`.
     queued: Deadline,
 }
 
@@ -118,7 +118,7 @@ impl<K: Copy> Timers<K> {
     }
 
     /// Returns the earliest expired timer, which stays set until it is cancelled. `find` looks up a
-    /// timer in `holder` by its key.
+    /// timer in `owners` by its key.
     pub(crate) fn first_due<H: ?Sized>(
         &mut self,
         now: Monotonic,
@@ -143,7 +143,7 @@ impl<K: Copy> Timers<K> {
         None
     }
 
-    /// Returns the owners of the queued timers. Some may have been removed, or appear twice.
+    /// Returns the keys of the queued timers. A key may be stale, or appear twice.
     pub(crate) fn keys(&self) -> impl Iterator<Item = K> {
         self.queue.values().copied()
     }

@@ -13,7 +13,7 @@ use crate::time::Timestamp;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct GroupWriteId(pub(in crate::group) u64);
 
-/// What kind of batch a write is.
+/// The batch type of a write: non-transactional, transactional, or a transaction marker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "a host writes all of them")]
 pub enum GroupWriteKind {
@@ -47,7 +47,7 @@ pub(crate) struct Records {
     count: usize,
 }
 
-/// How many records there are, and their bytes in [`Records`].
+/// A record count, and the size of those records in [`Records`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct RecordsSize {
     pub(in crate::group) count: usize,
@@ -70,8 +70,8 @@ impl RecordsSize {
 
     /// Returns an upper bound on the size of a record batch with these records.
     pub(in crate::group) const fn batch_bytes(self) -> usize {
-        // Three lengths and an offset as varints, and a byte each for attributes, timestamp and
-        // headers.
+        // At most 5 bytes each for three lengths and the offset delta, and one byte each for the
+        // attributes, the timestamp delta and the header count.
         const FRAMING: usize = 4 * 5 + 3;
         BATCH_HEADER_SIZE + self.bytes + self.count * (FRAMING - HEADER)
     }
@@ -127,7 +127,7 @@ impl Records {
             Ok((key_end, value(&mut self.bytes)?))
         });
         let (key_end, has_value) = written.inspect_err(|_| self.bytes.truncate(start))?;
-        // Cannot overflow: the data comes from a request, which is smaller.
+        // Cannot overflow: the data comes from a request, whose size fits in an `i32`.
         let length = |length: usize| u32::try_from(length).unwrap_or(NO_VALUE - 1);
         let value = if has_value { length(self.bytes.len() - key_end) } else { NO_VALUE };
         let lengths = [length(key_end - start - HEADER), value].map(u32::to_ne_bytes);
@@ -138,8 +138,8 @@ impl Records {
         Ok(())
     }
 
-    /// Adds the record of an offset, and one for each of `others`, which differ from it only in
-    /// partition, offset and leader epoch.
+    /// Adds an offset commit record, and a copy for each of `others` with only the partition,
+    /// offset and leader epoch replaced.
     ///
     /// # Errors
     /// [`TextTooLong`]. Nothing was added.
@@ -225,17 +225,17 @@ impl GroupWrite {
         self.id
     }
 
-    /// What kind of batch it is.
+    /// The batch type.
     pub const fn kind(&self) -> GroupWriteKind {
         self.kind
     }
 
-    /// The timestamp of its records.
+    /// The timestamp of the batch's records.
     pub const fn timestamp(&self) -> Timestamp {
         self.timestamp
     }
 
-    /// The key and the value of each record, in their order; a tombstone has no value.
+    /// The key and value of each record, in log order; a tombstone has no value.
     pub fn records(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
         self.records.iter()
     }

@@ -1,4 +1,4 @@
-//! The journal alone, with strings as undo entries and events.
+//! Unit tests of the journal, with strings as undo entries and events.
 
 use alloc::vec::Vec;
 
@@ -42,7 +42,7 @@ impl HeapSize for &'static str {
 
 type Strings = Journal<&'static str, &'static str, Counter>;
 
-/// A batch holds two records.
+/// Creates a journal whose batches hold two records.
 fn journal() -> Strings {
     Journal::new(Counter::default(), 120)
 }
