@@ -31,10 +31,10 @@ pub enum GroupConfigError {
         /// The value of `other`.
         other_value: i32,
     },
-    /// Consumer groups have no assignor, or two with one name.
+    /// The assignor list of consumer groups is empty, or has a duplicate name.
     #[error("group.consumer.assignors must not be empty, nor have a name twice")]
     Assignors,
-    /// Streams groups have no assignor, or two with one name.
+    /// The assignor list of streams groups is empty, or has a duplicate name.
     #[error("group.streams.assignors must not be empty, nor have a name twice")]
     TaskAssignors,
     /// A rack-aware tag of streams groups occurs twice.

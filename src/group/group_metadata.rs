@@ -23,7 +23,7 @@ pub struct GroupMetadata {
     deadline: Option<RefreshDeadline>,
     /// A refresh set a deadline, but the write of its record failed.
     is_refresh_lost: bool,
-    /// Counts requests for a refresh.
+    /// Counts refresh requests, so that `commit` detects a request made since the decision.
     requests: u32,
 }
 
@@ -51,7 +51,7 @@ pub struct RefreshDeadline {
 pub struct GroupMetadataState {
     /// The group's epoch.
     pub epoch: i32,
-    /// The hash of the last record.
+    /// The metadata hash in the group's latest record.
     pub metadata_hash: MetadataHash,
     /// The refresh deadline, on this process's monotonic clock; `None` if the hash has to be
     /// computed.
@@ -65,9 +65,9 @@ pub struct GroupMetadataState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(clippy::exhaustive_enums, reason = "yes or no")]
 pub enum GroupChange {
-    /// A new epoch only if the hash changed.
+    /// The epoch is bumped only if the metadata hash changed.
     Unchanged,
-    /// A new epoch in any case.
+    /// The epoch is always bumped.
     Changed,
 }
 
@@ -79,7 +79,7 @@ pub struct GroupUpdate {
     from_epoch: i32,
     epoch: i32,
     metadata_hash: MetadataHash,
-    /// The deadline that it sets, if any.
+    /// The refresh deadline that the update sets, if any.
     deadline: Option<RefreshDeadline>,
     /// Whether the hash was computed for this decision.
     is_hash_fresh: bool,
@@ -108,7 +108,7 @@ impl GroupUpdate {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum GroupMetadataError {
-    /// There is no epoch after 2147483647.
+    /// The group epoch is `i32::MAX`, and cannot be bumped.
     #[error("the group has reached the last epoch")]
     EpochExhausted,
     /// The epoch of the group has changed since the decision.
@@ -143,7 +143,7 @@ impl GroupMetadata {
         self.epoch
     }
 
-    /// The hash of the last record.
+    /// The metadata hash in the group's latest record.
     pub const fn metadata_hash(&self) -> MetadataHash {
         self.metadata_hash
     }

@@ -23,32 +23,32 @@ pub(super) const fn long_key_bytes(group_id: &[u8]) -> usize {
     group_id.len().saturating_sub(64)
 }
 
-/// A `Bytes` of this length, which allocates a reference count when it is first cloned.
+/// The memory of a `Bytes` of this length, with the reference count that a clone allocates.
 pub(super) const fn bytes(len: usize) -> usize {
     if len == 0 { 0 } else { allocation(len) + 24 }
 }
 
-/// A vector of this capacity, or a shared slice of this length.
+/// The memory of a vector of this capacity, or of a shared slice of this length.
 pub(super) const fn array<T>(capacity: usize) -> usize {
     allocation(capacity * size_of::<T>())
 }
 
-/// One entry of a large `BTreeMap`. A node has room for 11 entries and holds at least 5.
+/// The memory of one entry of a large `BTreeMap`. A node holds 5 to 11 entries.
 pub(super) const fn tree_entry<T>() -> usize {
     3 * size_of::<T>() + 8
 }
 
-/// A `BTreeMap` of this length. It keeps its root when it becomes empty.
+/// The memory of a `BTreeMap` of this length. The map keeps its root when it becomes empty.
 pub(super) const fn tree<T>(len: usize) -> usize {
     array::<T>(11) + len * tree_entry::<T>()
 }
 
-/// One entry of a large hash table, which is less than half full after it has grown.
+/// The memory of one entry of a large hash table, which is under half full after it has grown.
 pub(super) const fn table_entry<T>() -> usize {
     (size_of::<T>() + 1) * 5 / 2
 }
 
-/// A queue of this length, which doubles when it is full.
+/// The memory of a queue of this length, whose capacity doubles when it is full.
 pub(super) const fn queue<T>(len: usize) -> usize {
     2 * len * size_of::<T>()
 }
@@ -58,7 +58,7 @@ pub(super) fn spare<T>(items: &VecDeque<T>) -> usize {
     array::<T>(items.capacity()).saturating_sub(queue::<T>(items.len()))
 }
 
-/// Frees the memory that a burst has left in a queue. Amortized O(1).
+/// Shrinks a queue whose capacity is more than four times its length. Amortized O(1).
 pub(super) fn trim<T>(queue: &mut VecDeque<T>) {
     /// The capacity that is always kept, so that a steady load allocates nothing.
     const KEPT: usize = 1024;

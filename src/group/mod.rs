@@ -3,8 +3,8 @@
 //!
 //! A [`GroupCoordinator`] manages one partition of `__consumer_offsets`, under one leader epoch of
 //! that partition. [`Coordinators`](crate::Coordinators) finds the coordinator of a group. The host
-//! passes in requests, the time, and the results of appends; it [polls](GroupCoordinator::poll)
-//! outputs, and executes them in order.
+//! (the broker that embeds this crate) passes in requests, the time, and the results of appends; it
+//! [polls](GroupCoordinator::poll) outputs, and executes them in order.
 //!
 //! # Example: the first member joins a classic group
 //!

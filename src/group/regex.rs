@@ -34,7 +34,7 @@ impl NewTopics {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(clippy::exhaustive_structs, reason = "a kernel's inputs")]
 pub struct GroupRegexes {
-    /// The number of distinct regexes of all members.
+    /// The count of distinct regexes that members subscribe to.
     pub subscribed: usize,
     /// The number of regexes with a resolution.
     pub resolved: usize,
@@ -52,7 +52,7 @@ pub struct RegexRefresh {
     interval_ms: i64,
 }
 
-/// An interval was below 10000 ms. Nothing has changed.
+/// A regex refresh interval was below the minimum of 10000 ms.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("regular expressions cannot be resolved every {interval_ms} ms")]
 #[non_exhaustive]

@@ -14,7 +14,7 @@ impl<T> SharedList<T> {
     /// The list without elements.
     pub const EMPTY: Self = Self(None);
 
-    /// Whether both are the same list in memory.
+    /// Whether both lists share one allocation, or both are empty.
     pub(crate) fn is_shared_with(&self, other: &Self) -> bool {
         match (&self.0, &other.0) {
             (Some(this), Some(other)) => Arc::ptr_eq(this, other),

@@ -72,7 +72,7 @@ impl Named for Group {
 #[derive(Clone, Debug)]
 struct Topic {
     name: TopicName,
-    /// Keys of the groups that are subscribed to it.
+    /// The keys of the groups that subscribe to the topic.
     groups: BTreeSet<u32>,
     lookup: Lookup,
 }
@@ -80,11 +80,11 @@ struct Topic {
 /// The cached lookup of a topic in the current image.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Lookup {
-    /// It has to be looked up.
+    /// The topic has to be looked up.
     NotCached,
-    /// It does not exist.
+    /// The topic does not exist.
     Missing,
-    /// It exists, and all its replicas are on these brokers.
+    /// The topic exists, and all its replicas are on these brokers.
     Exists { hash: TopicHash, brokers: BrokerFilter },
 }
 
@@ -407,12 +407,12 @@ impl Subscriptions {
         }
     }
 
-    /// The memory of the entries of its tables, without names and sets. O(1).
+    /// The memory of the table entries, without names and sets. O(1).
     pub(super) const fn used_bytes(&self) -> usize {
         self.topics.used_bytes() + self.groups.used_bytes()
     }
 
-    /// The memory of its buffers, and the unused capacity of its tables. O(1).
+    /// The memory of the buffers, and the unused capacity of the tables. O(1).
     pub(super) fn spare_bytes(&self) -> usize {
         let keys = self.new_topics.capacity() + self.affected.capacity();
         let buffers = self.bytes.capacity() + keys * size_of::<u32>();
@@ -556,7 +556,7 @@ pub enum SubscriptionsError {
         /// The group's id.
         group: String,
     },
-    /// A group has no topics. It would have no subscription.
+    /// A group has no topics. An export never contains such a group.
     #[error("group {group} is subscribed to nothing")]
     NoTopics {
         /// The group's id.

@@ -1,4 +1,4 @@
-//! The two hashes that Kafka 4.1 and later store, and how they are computed.
+//! The topic hash and the metadata hash of KIP-1101, as Kafka 4.1 and later compute them.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -175,7 +175,7 @@ impl TopicHasher {
         self.with_image(image).topic_hash(topic)
     }
 
-    /// Hashes several topics of one image, and looks up the rack of each broker once.
+    /// Returns a hasher for several topics of one image, which looks up each broker's rack once.
     pub fn with_image<'a, I: MetadataImage + ?Sized>(
         &'a mut self,
         image: &'a I,
@@ -266,7 +266,7 @@ impl BrokerFilter {
         self.0 |= 1 << (broker.cast_unsigned() % u64::BITS);
     }
 
-    /// Whether two sets may have a broker in common. `false` is exact.
+    /// Whether two sets may have a broker in common. There are no false negatives.
     pub(super) const fn may_intersect(self, other: Self) -> bool {
         self.0 & other.0 != 0
     }
@@ -291,7 +291,7 @@ struct Racks {
     /// Keys of `known` in the order of their names.
     sorted: Vec<usize>,
     names: String,
-    /// For each rack what is fed into the hash: length, code units, length.
+    /// The hashed bytes of each rack: length, code units, length.
     bytes: Vec<u8>,
     /// Most partitions have the same racks as another partition, so the bytes of each combination
     /// are cached. Maps a [`combination_key`] to a range of `combination_bytes`.
@@ -355,7 +355,7 @@ impl Racks {
         self.known.get(index).and_then(|rack| self.names.get(rack.name.clone())).unwrap_or_default()
     }
 
-    /// Appends what is fed into the hash for the racks of a partition. It may reorder them.
+    /// Appends the hashed bytes of a partition's racks to `out`. May reorder `racks`.
     #[inline]
     fn put(&mut self, racks: &mut [usize], out: &mut Vec<u8>) {
         let key = combination_key(racks);

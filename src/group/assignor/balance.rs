@@ -120,8 +120,8 @@ impl Sizes {
     fn sort_by_size(&self, members: MemberSet<'_>, range: SizeRange, by_size: &mut Vec<u32>) {
         let level = |member| self.of(member) - range.least;
         let levels = range.most - range.least + 1;
-        // A counting sort pays only if many members share a size. The loops use `for_each`, which
-        // iterates over the bitset word by word.
+        // A counting sort is faster only if many members have the same size. The loops use
+        // `for_each`, which iterates over the bitset word by word.
         if levels > members.len() / 8 {
             by_size.clear();
             by_size.reserve(members.len());

@@ -6,7 +6,7 @@ use core::mem;
 
 use crate::sort::sort;
 
-/// Lists whose lengths are known in advance, one after the other in one allocation.
+/// Lists whose lengths are known in advance, stored contiguously in one allocation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::group) struct Buckets<T> {
     pub(super) items: Vec<T>,
@@ -15,7 +15,7 @@ pub(in crate::group) struct Buckets<T> {
 }
 
 impl<T: Clone + Default> Buckets<T> {
-    /// Empty buckets. The caller fills each to exactly its length before it reads any.
+    /// Creates empty buckets. Fill each bucket to exactly its length before reading any.
     pub(in crate::group) fn new(mut lengths: Vec<usize>) -> Self {
         let total = lengths.iter_mut().fold(0, |start, length| start + mem::replace(length, start));
         Self { items: vec![T::default(); total], ends: lengths }

@@ -54,11 +54,11 @@ use buckets::Buckets;
 pub struct TopicSpec {
     /// The topic's id.
     pub id: TopicId,
-    /// How many partitions it has; `None` if the topic does not exist.
+    /// The partition count; `None` if the topic does not exist.
     pub partitions: Option<u32>,
 }
 
-/// A member of the group. Topics are named by their indexes in [`GroupSpec::topics`].
+/// A member of the group. It refers to topics by their indexes in [`GroupSpec::topics`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "made by hosts, with all its parts")]
 pub struct MemberSpec<'a> {
@@ -66,7 +66,7 @@ pub struct MemberSpec<'a> {
     pub id: &'a str,
     /// The instance id of a static member.
     pub instance_id: Option<&'a str>,
-    /// Its subscribed topics, without duplicates.
+    /// The member's subscribed topics, without duplicates.
     pub topics: &'a [u32],
     /// Its previous target assignment, by topic, which may differ from its current assignment.
     /// Partitions are ignored if they no longer exist, are owned by an earlier member in the list,
@@ -80,13 +80,13 @@ pub struct MemberSpec<'a> {
 #[allow(clippy::exhaustive_enums, reason = "Kafka's SubscriptionType")]
 #[doc(alias = "SubscriptionType")]
 pub enum Subscriptions {
-    /// All have the same topics: Kafka's `HOMOGENEOUS`.
+    /// All members subscribe to the same topics: Kafka's `HOMOGENEOUS`.
     Same,
-    /// They may differ: Kafka's `HETEROGENEOUS`.
+    /// The members' subscriptions may differ: Kafka's `HETEROGENEOUS`.
     Mixed,
 }
 
-/// A group, as an assignor sees it.
+/// The input of an assignor: a group's members and their subscribed topics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "made by hosts, with all its parts")]
 pub struct GroupSpec<'a> {
@@ -111,7 +111,7 @@ pub enum AssignorError {
     /// A custom assignor has failed.
     #[error("{reason}")]
     Failed {
-        /// Its message.
+        /// The assignor's error message.
         reason: alloc::string::String,
     },
 }
@@ -136,7 +136,7 @@ impl GroupAssignment {
         self.0.get(index)
     }
 
-    /// How many members there are.
+    /// Returns the member count.
     pub fn members(&self) -> usize {
         self.0.ends.len()
     }
@@ -146,7 +146,7 @@ impl GroupAssignment {
 /// [`RangeAssignor`].
 #[doc(alias = "ConsumerGroupPartitionAssignor")]
 pub trait Assignor {
-    /// The name by which members select it.
+    /// The name by which members select the assignor: their `group.remote.assignor`.
     fn name(&self) -> &str;
 
     /// Computes a new target assignment.

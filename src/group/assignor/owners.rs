@@ -37,7 +37,7 @@ impl Owners {
         Self { topics: topics.collect(), owners: vec![NO_OWNER; end] }
     }
 
-    /// How many partitions there are.
+    /// Returns the partition count over all topics.
     pub(super) fn len(&self) -> usize {
         self.owners.len()
     }
@@ -168,7 +168,7 @@ struct Word {
 }
 
 impl Word {
-    /// Comes after the words of any set.
+    /// A sentinel whose index is greater than that of any other word.
     const END: Self = Self { index: u32::MAX, bits: 0 };
 }
 
@@ -209,7 +209,7 @@ pub(super) struct Cursor<'a> {
 }
 
 impl Cursor<'_> {
-    /// Moves forward to a member. Returns whether the set has it.
+    /// Advances to a member index. Returns whether the set contains that member.
     pub(super) fn seek(&mut self, member: u32) -> bool {
         let (index, bit) = (member / u64::BITS, member % u64::BITS);
         while self.word.index < index {

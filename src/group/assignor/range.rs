@@ -35,7 +35,7 @@ pub(super) fn assign(group: &GroupSpec<'_>) -> Result<GroupAssignment, AssignorE
 
 /// Splits a topic into one range for each subscriber.
 struct RangeSplitter<'a> {
-    /// The owners of the partitions that are left.
+    /// The owners of the partitions that are not in a range yet.
     rest: &'a mut [u32],
     share: usize,
     /// How many of the next ranges get one partition more than the share.

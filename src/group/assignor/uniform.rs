@@ -26,8 +26,8 @@ pub(super) fn assign_homogeneous(group: &GroupSpec<'_>) -> Result<GroupAssignmen
     for ((index, member), size) in (0..).zip(members).zip(&mut sizes) {
         let most = share + usize::from(extra > 0);
         let owned = keep(&mut owners, index, member.owned, most, &mut surplus);
-        // A member that does not already own an extra partition leaves the extra to a later member
-        // that may own one, unless only as many members are left as there are extras.
+        // A member that does not already own an extra partition leaves it to a later member that
+        // may own one, unless every remaining member has to take an extra partition.
         if extra > 0 && (owned > share || members.len() - index as usize <= extra) {
             *size += 1;
             extra -= 1;
@@ -40,7 +40,7 @@ pub(super) fn assign_homogeneous(group: &GroupSpec<'_>) -> Result<GroupAssignmen
     Ok(owners.into_assignment(sizes))
 }
 
-/// Lets a member keep the first `most` partitions that it owns, and returns how many it keeps. The
+/// Lets a member keep the first `quota` partitions that it owns, and returns how many it keeps. The
 /// indexes of its other partitions go to `surplus`.
 fn keep(
     owners: &mut Owners,

@@ -10,7 +10,7 @@ use crate::group::config_error::GroupConfigError;
 use crate::group::modern::{ModernConfig, NamedAssignor, config_names};
 use crate::group::regex::RegexRefresh;
 
-/// An assignor that members can vote for.
+/// An assignor that members can select. Each member's `ServerAssignor` counts as one vote.
 pub(in crate::group) type SharedAssignor = Arc<dyn Assignor + Send + Sync>;
 
 /// Which online migrations between the classic protocol and the consumer protocol (KIP-848) are

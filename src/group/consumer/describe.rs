@@ -1,4 +1,4 @@
-//! What `ConsumerGroupDescribe` returns.
+//! The response of `ConsumerGroupDescribe`, and snapshots of members for tests.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;

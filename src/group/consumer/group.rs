@@ -417,7 +417,7 @@ impl ConsumerGroup {
         self.classic_members() + self.temporarily_left < self.len()
     }
 
-    /// Whether no member owns a partition. O(1).
+    /// Whether no member owns this partition. O(1).
     pub(in crate::group) fn is_free(&self, partition: TopicIdPartition) -> bool {
         !self.specific.owners.contains_key(&partition)
     }

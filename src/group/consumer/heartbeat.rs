@@ -398,7 +398,7 @@ fn differs(known: Option<&str>, sent: Option<&str>) -> bool {
     sent.is_some_and(|sent| Some(sent) != known)
 }
 
-/// Whether the topics in `sent` differ from the sorted topics in `known`. `sent` may be unsorted
+/// Whether the topics in `sent` differ from the sorted topics in `stored`. `sent` may be unsorted
 /// and have duplicates. Allocates only for more than 16,384 topics that are out of order.
 fn topics_differ(known: &[TopicName], sent: &[&str]) -> bool {
     if known.iter().map(TopicName::as_str).eq(sent.iter().copied()) {

@@ -90,7 +90,7 @@ enum Transition {
     Kept,
     Revoked,
     Gained,
-    /// Another member owns it.
+    /// The partition is in the target, but another member still owns it.
     Unreleased,
 }
 
@@ -236,7 +236,7 @@ impl CurrentAssignment {
         pending: SharedList::EMPTY,
     };
 
-    /// All owned partitions: the assigned ones, then those pending revocation.
+    /// All owned partitions: the assigned partitions, then the partitions pending revocation.
     pub fn owned(&self) -> impl Iterator<Item = &OwnedPartition> {
         self.assigned.iter().chain(&self.pending)
     }

@@ -30,7 +30,7 @@ impl<'a> Change<'a, Consumer> {
     /// The change that a record of a consumer group makes; `None` for a record of another kind.
     ///
     /// # Errors
-    /// [`GroupRecordError::Text`], if an id or regex is not UTF-8: no client can name it.
+    /// [`GroupRecordError::Text`], if an id or regex is not UTF-8, so no request can refer to it.
     pub(in crate::group) fn of(record: &GroupRecord<'a>) -> Result<Option<Self>, GroupRecordError> {
         let id = |string: &Text<'a>| string.as_str().ok_or(GroupRecordError::Text);
         Ok(Some(match record {
@@ -245,8 +245,8 @@ pub(in crate::group) fn sorted_topics(
     topics.into()
 }
 
-/// Decodes a record's partitions, and sorts them. `since` is the assignment epoch if the record has
-/// none.
+/// Decodes a record's partitions, and sorts them. `fallback` is their assignment epoch if the
+/// record has none.
 fn partitions(topics: &List<'_, AssignedPartitions<'_>>, since: i32) -> SharedList<OwnedPartition> {
     let mut owned: Vec<OwnedPartition> = Vec::new();
     for topic in topics {

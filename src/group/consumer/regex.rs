@@ -1,4 +1,4 @@
-//! Regex subscriptions, and their resolution by the host.
+//! Regex subscriptions. The host (the broker that embeds this crate) resolves them to topics.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;

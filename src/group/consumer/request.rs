@@ -33,7 +33,7 @@ pub struct ConsumerHeartbeat<'a> {
     pub topics: Option<&'a [&'a str]>,
     /// The subscribed topic regex. An empty one removes the regex subscription.
     pub expression: Option<TopicExpression<'a>>,
-    /// The server-side assignor that the member votes for.
+    /// The server-side assignor that the member prefers: the request's `ServerAssignor`.
     pub assignor: Option<&'a str>,
     /// The partitions that the member owns: the request's `TopicPartitions`.
     pub owned: Option<OwnedReport<'a>>,
@@ -66,7 +66,7 @@ pub struct ConsumerHeartbeatAnswer {
     pub new_member_id: Option<Box<str>>,
     /// The member's epoch, which its next heartbeat carries.
     pub member_epoch: i32,
-    /// When the next heartbeat is due, in milliseconds.
+    /// The heartbeat interval, in milliseconds.
     pub heartbeat_interval_ms: i32,
     /// The member's assigned partitions, sorted; `None` (null) if unchanged.
     pub assignment: Option<SharedList<OwnedPartition>>,
@@ -84,16 +84,16 @@ pub enum ConsumerGroupError {
         /// What is wrong with the field.
         fault: &'static str,
     },
-    /// The member votes for an assignor that this broker does not have.
+    /// The member requests an assignor that is not configured: `UNSUPPORTED_ASSIGNOR`.
     #[error("the assignor is not supported")]
     Assignor,
-    /// There is no such group, or a heartbeat names one of another type.
+    /// The group does not exist, or a heartbeat is for a group of another type.
     #[error("the consumer group was not found")]
     NoGroup,
-    /// The group that is to be described is of another type.
+    /// The group to describe is not a consumer group.
     #[error("not a consumer group")]
     NotConsumer,
-    /// The group does not know the member.
+    /// The member is not in the group: `UNKNOWN_MEMBER_ID`.
     #[error("the member is not in the group")]
     NoMember,
     /// The group is full.
@@ -109,10 +109,10 @@ pub enum ConsumerGroupError {
     /// The change needs a write that is larger than a batch of the log, and cannot be split.
     #[error("the group is too large for this change: its records exceed one batch of the log")]
     TooLarge,
-    /// Another member has the instance id now.
+    /// Another member has the instance id now: `FENCED_INSTANCE_ID`.
     #[error("another member has taken over the instance id")]
     Fenced,
-    /// The member that has the instance id has not left.
+    /// The member that has the instance id has not left: `UNRELEASED_INSTANCE_ID`.
     #[error("the instance id is in use")]
     InstanceInUse,
     /// The request's member epoch is fenced. The member must drop its partitions and rejoin.
@@ -144,7 +144,7 @@ pub enum ConsumerGroupError {
 }
 
 impl ConsumerGroupError {
-    /// The code that Kafka returns.
+    /// Returns Kafka's error code.
     pub const fn code(self) -> ErrorCode {
         match self {
             Self::Request { .. } => ErrorCode::InvalidRequest,
@@ -185,8 +185,8 @@ impl ConsumerHeartbeat<'_> {
     /// Checks everything that does not depend on the group, in Kafka's order.
     ///
     /// # Errors
-    /// [`ConsumerGroupError::Request`]; [`ConsumerGroupError::Failed`] for strings that no record
-    /// can hold.
+    /// [`ConsumerGroupError::Request`]; [`ConsumerGroupError::Failed`] for a string that is too
+    /// long for a record.
     pub(in crate::group) fn check(&self) -> Result<(), ConsumerGroupError> {
         let error = |field, fault| Err(ConsumerGroupError::Request { field, fault });
         let needs_id =

@@ -20,7 +20,7 @@ use crate::time::Timestamp;
 /// The group epoch and the assignment epoch until a record sets them.
 pub(in crate::group) const FIRST_EPOCH: i32 = 1;
 
-/// The value of a record of the group, or its tombstone.
+/// A change to a group: the value of one of its records, or that record's tombstone.
 #[derive(Clone, Debug)]
 pub(in crate::group) enum Change<'a, K: GroupType> {
     Group(K::Record),
@@ -32,7 +32,7 @@ pub(in crate::group) enum Change<'a, K: GroupType> {
 }
 
 impl<K: GroupType> Change<'_, K> {
-    /// Adds the record of this change.
+    /// Encodes the record of this change, and appends it to `records`.
     pub(in crate::group) fn put(&self, group_id: &str, records: &mut Records) {
         let written = K::encode(self, group_id, records);
         debug_assert!(written.is_ok(), "requests with such long strings are refused");
@@ -44,7 +44,7 @@ impl<K: GroupType> Change<'_, K> {
 pub(in crate::group) enum UndoEntry<K: GroupType> {
     Group(K::Record),
     TargetMetadata(i32, Timestamp),
-    /// The member with this key is new.
+    /// The change created the member with this key.
     MemberAdded(MemberKey),
     Member(MemberKey, MemberField<K>),
     /// The change deleted the member's last record, and with it the member's entry.
@@ -169,7 +169,7 @@ impl<K: GroupType> Member<K> {
 pub(in crate::group) struct ModernGroup<K: GroupType> {
     /// The group epoch and metadata hash, set by a [record](GroupType::Record) of the group type.
     pub(in crate::group) metadata: GroupMetadata,
-    /// The state that is specific to consumer groups or to streams groups.
+    /// The state of the group type: of a consumer group or of a streams group.
     pub(in crate::group) specific: K,
     /// When the last member left, or when the group was loaded empty. Not persisted.
     pub(in crate::group) empty_since: Option<Timestamp>,

@@ -24,8 +24,8 @@ use crate::time::{Monotonic, Timestamp};
 /// The back-off before retrying a member removal whose write was rejected, in milliseconds.
 const RETRY_MS: i32 = 500;
 
-/// A handle to a group: the group and everything else that one operation borrows. An operation
-/// looks its group up once, and is a method of this type.
+/// A mutable borrow of a group, and of the coordinator state that one operation needs. Each
+/// operation looks up its group once, and is a method of this type.
 pub(in crate::group) struct ModernGroupMut<'c, K: GroupType> {
     pub(in crate::group) key: GroupKey,
     pub(in crate::group) incarnation: Incarnation,
@@ -82,7 +82,7 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
         quota
     }
 
-    /// Checks the limits for `bytes` that a request adds once its member is in the group.
+    /// Checks the limits for `bytes` more memory, after the request's member was added.
     pub(in crate::group) fn check_growth(
         &self,
         bytes: usize,
@@ -186,8 +186,8 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
         self.sync_revocation_timer(key, false);
     }
 
-    /// The rebalance timer's part of [`sync_timers`](Self::sync_timers). `restarts` restarts a
-    /// running timer, for a new revocation.
+    /// Starts or cancels the rebalance timer, as in [`sync_timers`](Self::sync_timers). `restarts`
+    /// restarts a running timer, for a new revocation.
     ///
     /// Deviation: a static member that has left temporarily gets no rebalance timer. After a load
     /// Kafka may fence it long before its session expires.
@@ -313,7 +313,7 @@ impl MemberTimers {
         }
     }
 
-    /// Queues the timers of a member that a rollback has restored. Overdue ones fire next.
+    /// Re-queues the timers of a member that a rollback has restored. Overdue timers fire next.
     pub(super) fn resume(
         &mut self,
         group: GroupKey,

@@ -71,7 +71,7 @@ impl MemberState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::group) enum Sender {
     Member(MemberKey),
-    /// A member that the group does not know yet.
+    /// A joining member that is not in the group yet.
     New,
     /// A static member that rejoins, and replaces the member with this key.
     Replaces(MemberKey),
@@ -133,8 +133,8 @@ impl<K: GroupType> ModernGroup<K> {
         }
     }
 
-    /// Checks that the request matches an existing member, or that the group has room for a new
-    /// one.
+    /// Checks that the request is from an existing member, or that the group is below its maximum
+    /// size.
     ///
     /// # Errors
     /// `Full`.
@@ -168,7 +168,7 @@ impl<K: GroupType> ModernGroup<K> {
     }
 
     /// Validates a request's member epoch. If responses were lost, a previous epoch is valid too,
-    /// provided that `fits` confirms that the client owns only assigned partitions.
+    /// provided that the client owns only partitions of its current assignment.
     ///
     /// Deviation: the previous epoch stays valid until the member epoch changes again. Kafka
     /// overwrites it at the next heartbeat of a member that waits for partitions, so after two lost
@@ -263,8 +263,8 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
         }
     }
 
-    /// Removes members. `bump` writes the [next epoch](ModernGroup::next_epoch) once they are
-    /// deleted. A group without members needs no target for that epoch.
+    /// Removes members, then calls `bump` to write the [next epoch](ModernGroup::next_epoch). If no
+    /// member is left, the assignment epoch is set to that epoch too.
     ///
     /// # Errors
     /// `EpochOverflow`, and nothing changed; or the error of `bump`.
@@ -302,7 +302,7 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
 }
 
 /// The member's state was written by a later version of Kafka, and the client has not reported that
-/// it owns nothing. It has to drop its partitions and rejoin: `FENCED_MEMBER_EPOCH`.
+/// it owns nothing. The client must drop its partitions and rejoin: `FENCED_MEMBER_EPOCH`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("the member is in an unknown state, and must abandon all its partitions and join again")]
 #[non_exhaustive]

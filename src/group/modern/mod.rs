@@ -44,7 +44,7 @@ pub(super) trait GroupType: Clone + fmt::Debug + HeapSize {
     /// Applies a record. Returns the record that rolls it back.
     fn apply(group: &mut ModernGroup<Self>, record: Self::Record) -> Self::Record;
 
-    /// Adds the record of a change.
+    /// Encodes the record of a change, and appends it to `records`.
     ///
     /// # Errors
     /// [`TextTooLong`]. Nothing was added.

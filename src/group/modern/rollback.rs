@@ -162,7 +162,7 @@ impl<K: GroupType> ModernGroup<K> {
         }
     }
 
-    /// Returns the slot of a member's timer. `None` if the member is gone.
+    /// Returns the slot of a member's timer. `None` if the member was removed.
     pub(in crate::group) fn timer(
         &mut self,
         key: MemberKey,

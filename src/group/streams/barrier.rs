@@ -27,11 +27,11 @@ impl DescriptionEpochs {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct TopologyEpochs {
-    /// The epoch of its topology; -1 if it has none.
+    /// The epoch of the group's topology; -1 if it has none.
     pub current: i32,
-    /// The stored and the failed epoch of its description.
+    /// The stored and the failed epoch of the topology description.
     pub description: DescriptionEpochs,
-    /// Whether it has no members. A static member that has left temporarily is a member.
+    /// Whether the group has no members. A static member that has left temporarily is a member.
     pub is_empty: bool,
 }
 
@@ -57,7 +57,7 @@ pub enum DescriptionEvent {
     Written {
         /// The tag that the caller passed with the write.
         tag: u64,
-        /// The error code for a request that waits for it.
+        /// The result, with the error code for a request that waits for the write.
         result: Result<(), ErrorCode>,
     },
 }
@@ -78,7 +78,7 @@ pub struct TopologyDescription {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of the only version")]
 pub struct TopologyNode {
-    /// Its name.
+    /// The node's name.
     pub name: String,
     /// [`SOURCE`](Self::SOURCE), [`PROCESSOR`](Self::PROCESSOR) or [`SINK`](Self::SINK). A pushed
     /// description with another node type is rejected.
@@ -89,7 +89,7 @@ pub struct TopologyNode {
     pub sink_topic: Option<String>,
     /// The state stores of a processor.
     pub stores: Vec<String>,
-    /// The names of the nodes that it forwards to.
+    /// The names of the nodes that this node forwards records to.
     pub successors: Vec<String>,
 }
 

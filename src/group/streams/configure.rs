@@ -22,12 +22,12 @@ use crate::topic::TopicName;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ConfiguredTopology {
-    /// Why its tasks cannot be assigned; `None` if it is ready. With a missing source topic or an
-    /// incorrectly partitioned topic, the other fields are empty.
+    /// Why tasks cannot be assigned; `None` if the topology is ready. With a missing source topic
+    /// or an incorrectly partitioned topic, the other fields are empty.
     pub status: Option<Status>,
-    /// Its subtopologies, sorted by id.
+    /// The subtopologies, sorted by id.
     pub subtopologies: Vec<ConfiguredSubtopology>,
-    /// Its internal topics, sorted by name, each with its required partition count.
+    /// The internal topics, sorted by name, each with its required partition count.
     pub internal_topics: Vec<(String, i32)>,
     /// The internal topics that do not exist, sorted by name, with their configs sorted by key.
     pub topics_to_create: SharedList<InternalTopic>,
@@ -37,11 +37,11 @@ pub struct ConfiguredTopology {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ConfiguredSubtopology {
-    /// Its id.
+    /// The subtopology id.
     pub id: Arc<str>,
     /// The task count: the largest partition count of its input topics.
     pub tasks: i32,
-    /// Whether it has a changelog. Only stateful tasks have standbys.
+    /// Whether the subtopology has a changelog topic. Only stateful tasks have standbys.
     pub is_stateful: bool,
 }
 
@@ -404,7 +404,7 @@ impl<'t> Planner<'t> {
         Ok(entries.into_values().collect())
     }
 
-    /// Returns the internal topics to create, and checks the partition counts of the existing ones.
+    /// Returns the internal topics to create, and checks the partition counts of existing topics.
     fn missing(&self, topics: &[(&InternalTopic, i32)]) -> Result<Vec<InternalTopic>, PlanError> {
         let mut missing = Vec::new();
         for &(topic, partitions) in topics {
@@ -459,7 +459,7 @@ impl Topology {
             readers.extend(topics.iter().map(|topic| (topic.clone(), Arc::clone(&id))));
             inputs.insert(id, topics.into_iter().collect());
         }
-        // The value, its configuration, and the indexes each hold at most this much.
+        // The value, the configured topology, and the indexes each use at most this much memory.
         let subtopologies = value.subtopologies.iter().map(subtopology_bytes).sum::<usize>();
         let bytes = 3 * subtopologies + TOPIC_BYTES * (4 + required_topics.len());
         Self { value, required_topics, inputs, readers, bytes }

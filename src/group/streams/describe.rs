@@ -21,11 +21,11 @@ use crate::time::Monotonic;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum StreamsGroupState {
-    /// It has no members.
+    /// The group has no members.
     Empty,
-    /// Topics of its topology are missing, or incorrectly partitioned.
+    /// Topics of the group's topology are missing, or incorrectly partitioned.
     NotReady,
-    /// It needs a new target assignment.
+    /// The group needs a new target assignment.
     Assigning,
     /// Members are converging to the target assignment.
     Reconciling,
@@ -34,7 +34,7 @@ pub enum StreamsGroupState {
 }
 
 impl StreamsGroupState {
-    /// Its name, as `StreamsGroupDescribe` and `ListGroups` return it.
+    /// The state's name, as `StreamsGroupDescribe` and `ListGroups` return it.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Empty => "Empty",
@@ -64,11 +64,11 @@ pub struct StreamsGroupDescription {
     pub assignment_epoch: i32,
     /// The name of the group's assignor.
     pub assignor: Box<str>,
-    /// Its topology, with subtopologies sorted by id and topics by name, and without copartition
+    /// The topology, with subtopologies sorted by id and topics by name, and without copartition
     /// groups. Once the topology is ready, internal topics have their partition counts. If a
-    /// damaged log has no topology, this is empty and has epoch -1.
+    /// corrupt log has no topology, this is empty and has epoch -1.
     pub topology: StreamsTopology,
-    /// Its members, sorted by id.
+    /// The members, sorted by member id.
     pub members: Vec<StreamsMemberDescription>,
     /// The epochs that decide whether the plugin is called for the description of the topology.
     pub topology_epochs: TopologyEpochs,
@@ -82,33 +82,33 @@ pub struct StreamsGroupDescription {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StreamsMemberDescription {
-    /// Its id.
+    /// The member id.
     pub member_id: Box<str>,
     /// The member epoch; -2 for a static member that has left temporarily.
     pub epoch: i32,
     /// The instance id of a static member.
     pub instance_id: Option<String>,
-    /// Its rack.
+    /// The member's `client.rack`.
     pub rack_id: Option<String>,
-    /// The client id of its requests.
+    /// The member's `client.id`.
     pub client_id: String,
     /// The client host.
     pub client_host: String,
-    /// The epoch of the topology that it has joined with.
+    /// The epoch of the topology that the member joined with.
     pub topology_epoch: i32,
     /// The process id, which identifies the application instance that the member is a thread of.
     pub process_id: String,
-    /// Where its process serves interactive queries.
+    /// The endpoint for interactive queries: the member's `application.server`.
     pub user_endpoint: Option<Endpoint>,
     /// The client tags, sorted by key.
     pub client_tags: Vec<(String, String)>,
-    /// The task offsets that it has last sent to this coordinator, by task.
+    /// The task offsets that the member last sent to this coordinator, sorted by task.
     pub task_offsets: SharedList<(Task, i64)>,
-    /// The task end offsets that it has last sent to this coordinator, by task.
+    /// The task end offsets that the member last sent to this coordinator, sorted by task.
     pub task_end_offsets: SharedList<(Task, i64)>,
-    /// Its current assignment, without tasks pending revocation.
+    /// The member's current assignment, without tasks pending revocation.
     pub assignment: Tasks,
-    /// Its target assignment.
+    /// The member's target assignment.
     pub target: Tasks,
 }
 
@@ -189,7 +189,7 @@ impl StreamsGroup {
     }
 }
 
-/// A streams group as it is now, committed or not.
+/// The latest state of a streams group, committed or not, for tests.
 #[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]

@@ -46,7 +46,7 @@ pub(super) const TASK_BYTES: usize =
 /// A record of the group as a whole, or its tombstone.
 #[derive(Clone, Debug)]
 pub(in crate::group) enum GroupRecord {
-    /// Its assignment configs are sorted by key, and never null.
+    /// The group metadata record. Its assignment configs are sorted by key, and never null.
     Metadata(Option<Box<StreamsGroupMetadataValue>>),
     Topology(Option<Arc<Topology>>),
 }
@@ -86,7 +86,7 @@ pub(super) struct Configuration {
 #[derive(Clone, Debug, Default)]
 pub(super) struct SoftState {
     pub(super) configuration: Option<Arc<Configuration>>,
-    /// By member id.
+    /// The latest task offsets that members have reported, by member id.
     task_offsets: BTreeMap<Box<str>, TaskOffsets>,
     task_offsets_bytes: usize,
     /// The member that requested an application shutdown. Cleared when the group becomes empty.
@@ -222,7 +222,7 @@ fn held_tasks<'a>(
 static NO_TASKS: Tasks = Tasks::EMPTY;
 
 impl Member<Streams> {
-    /// Its part of the target assignment.
+    /// The member's part of the target assignment.
     pub(super) fn target(&self) -> &Tasks {
         self.target_record().unwrap_or(&NO_TASKS)
     }
@@ -352,7 +352,7 @@ impl GroupType for Streams {
 }
 
 impl StreamsGroup {
-    /// Whether its members read a topic. O(log topics).
+    /// Whether the group has members, and the topic is an input of its topology. O(log topics).
     pub(in crate::group) fn is_subscribed_to(&self, topic: &str) -> bool {
         !self.is_empty()
             && self.specific.topology.as_ref().is_some_and(|it| it.reader(topic).is_some())
@@ -408,8 +408,8 @@ impl HeapSize for Endpoints {
 }
 
 impl StreamsGroupMut<'_> {
-    /// An entry for each member with an endpoint. O(1), and O(members and their partitions) after a
-    /// change.
+    /// Returns the endpoint list, with an entry for each member that has an endpoint. O(1), and
+    /// O(members and their partitions) after a change.
     pub(super) fn endpoints(&mut self) -> SharedList<EndpointPartitions> {
         if let Some((list, _)) = &self.group.specific.soft.endpoints.list {
             return list.clone();

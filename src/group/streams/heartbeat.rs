@@ -25,7 +25,7 @@ use crate::group::topic_hash::MetadataHash;
 use crate::group_record::{StreamsGroupMetadataValue, StreamsTopology};
 use crate::metadata::TopicView;
 
-/// The first version whose clients know [`StatusCode::MissingClientTags`].
+/// The first request version that supports [`StatusCode::MissingClientTags`].
 const MISSING_CLIENT_TAGS: i16 = 1;
 
 /// The effect of a heartbeat on its member's assignment.
@@ -142,8 +142,8 @@ impl StreamsGroupMut<'_> {
         } else {
             (configs != Some(&config.assignment)).then_some("assignment configs changed")
         };
-        // Only an inconsistent log leaves a member of a stable group with tasks other than its
-        // target.
+        // Only with an inconsistent log can a member of a stable group have tasks other than its
+        // target. An epoch bump that keeps the targets makes it reconcile.
         let realigns = bump.is_none()
             && state == StreamsGroupState::Stable
             && self

@@ -55,7 +55,7 @@ impl HeapSize for MemberMetadata {
     }
 }
 
-/// Its strings, without the tags.
+/// Returns the strings of the metadata, without the client tags.
 fn strings(metadata: &MemberMetadata) -> impl Iterator<Item = &String> {
     let MemberMetadata { instance_id, rack_id, client_id, client_host, process_id, .. } = metadata;
     let host = metadata.user_endpoint.iter().map(|endpoint| &endpoint.host);

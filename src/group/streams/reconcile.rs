@@ -22,11 +22,11 @@ pub struct TaskTarget<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[allow(clippy::exhaustive_enums, reason = "all that decides")]
 pub enum Holder {
-    /// No member holds it.
+    /// No member holds the task.
     None,
-    /// Only members of other processes hold it.
+    /// Only members of other processes hold the task.
     OtherProcess,
-    /// A member of the same process holds it.
+    /// A member of the same process holds the task.
     SameProcess,
 }
 
@@ -87,7 +87,7 @@ impl TaskTarget<'_> {
     }
 }
 
-/// Whether a member has to wait for a task that it does not have in this role.
+/// Whether a member must wait for a task to be released before it gets the task in this role.
 fn is_blocked(
     member: &CurrentTasks,
     role: TaskRole,
@@ -162,7 +162,7 @@ fn advance(
     CurrentTasks { state, epoch, previous_epoch: member.epoch, assigned, pending }
 }
 
-/// The other role in which a member replicates a task's state.
+/// Returns `Warmup` for `Standby`, and `Standby` for `Warmup`.
 fn counterpart(role: TaskRole) -> TaskRole {
     if role == Standby { Warmup } else { Standby }
 }

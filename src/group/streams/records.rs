@@ -79,7 +79,7 @@ fn read_current(value: CurrentValue) -> CurrentTasks {
     }
 }
 
-/// Reads the active, standby and warm-up tasks. `since` is the assignment epoch of tasks whose
+/// Reads the active, standby and warm-up tasks. `fallback` is the assignment epoch of tasks whose
 /// record has none.
 fn read(lists: [Vec<TaskIds>; 3], since: i32) -> OwnedTasks {
     let mut all = Vec::new();
@@ -100,7 +100,7 @@ fn read(lists: [Vec<TaskIds>; 3], since: i32) -> OwnedTasks {
     OwnedTasks { tasks: all.into_iter().map(|(task, _)| task).collect(), active_epochs }
 }
 
-/// Adds the record of a change.
+/// Encodes the record of a change, and appends it to `records`.
 pub(super) fn put(
     change: &Change<'_, Streams>,
     group_id: &str,
@@ -158,7 +158,7 @@ fn list(tasks: &[Task], epochs: Option<&[i32]>) -> Vec<TaskIds> {
 }
 
 impl Tasks {
-    /// The memory of its subtopology ids, assuming that each list has its own copies. It exceeds
+    /// The memory of the subtopology ids, assuming that each list has its own copies. This exceeds
     /// the size of their entries in a record.
     pub(super) fn subtopology_bytes(&self) -> usize {
         let entries =

@@ -38,16 +38,16 @@ pub struct StreamsHeartbeat<'a> {
     pub rebalance_timeout_ms: i32,
     /// The topology of the application, if the member joins.
     pub topology: Option<&'a StreamsTopology>,
-    /// The active tasks that it runs. The three lists are all present or all null.
+    /// The active tasks that the member runs. The three lists are all present or all null.
     pub active_tasks: Option<TaskList<'a>>,
-    /// Its standby tasks.
+    /// The member's standby tasks.
     pub standby_tasks: Option<TaskList<'a>>,
-    /// Its warm-up tasks.
+    /// The member's warm-up tasks.
     pub warmup_tasks: Option<TaskList<'a>>,
     /// The process id, which identifies the application instance that the member is a thread of.
     pub process_id: Option<&'a str>,
-    /// The host and port at which its process serves interactive queries. In a join, null means
-    /// that it has none.
+    /// The host and port at which the member's process serves interactive queries. In a join, null
+    /// means that the member has no endpoint.
     pub user_endpoint: Option<(&'a str, u16)>,
     /// The client tags, as keys and values.
     pub client_tags: Option<&'a [(&'a str, &'a str)]>,
@@ -55,7 +55,7 @@ pub struct StreamsHeartbeat<'a> {
     pub task_offsets: Option<&'a [TaskOffset<'a>]>,
     /// The cumulative changelog end offsets of each task.
     pub task_end_offsets: Option<&'a [TaskOffset<'a>]>,
-    /// Whether all members are to shut down.
+    /// Whether the member requests a shutdown of the whole application.
     pub shutdown_application: bool,
     /// The client id in the header of the request.
     pub client_id: &'a str,
@@ -73,7 +73,7 @@ pub struct TaskOffset<'a> {
     pub subtopology: &'a str,
     /// The task's partition.
     pub partition: i32,
-    /// The sum.
+    /// The sum of the changelog offsets.
     pub offset: i64,
 }
 
@@ -189,14 +189,14 @@ impl<'a> StreamsHeartbeat<'a> {
 pub struct StreamsHeartbeatResponse {
     /// The member's epoch, which its next heartbeat carries.
     pub member_epoch: i32,
-    /// When the next heartbeat is due, in milliseconds.
+    /// The heartbeat interval, in milliseconds.
     pub heartbeat_interval_ms: i32,
     /// How often the member sends its task offsets, in milliseconds.
     pub task_offset_interval_ms: i32,
     /// The lag at which a warm-up task counts as caught up. Version 0 has a 32-bit field instead,
     /// which is always 0.
     pub acceptable_recovery_lag: i64,
-    /// The conditions of the group and the member. Never null in the message.
+    /// The statuses of the group and the member. Never null in the message.
     pub status: Vec<Status>,
     /// The tasks that the member may run; `None`, sent as three null lists, if unchanged.
     pub tasks: Option<Tasks>,
@@ -247,7 +247,7 @@ pub enum StatusCode {
 }
 
 impl StatusCode {
-    /// Returns its code on the wire.
+    /// Returns the status code on the wire.
     pub const fn number(self) -> i8 {
         self as i8
     }
@@ -258,11 +258,11 @@ impl StatusCode {
 #[allow(clippy::exhaustive_structs, reason = "the fields of the message")]
 #[doc(alias = "EndpointToPartitions")]
 pub struct EndpointPartitions {
-    /// The endpoint of its process.
+    /// The endpoint of the member's process.
     pub endpoint: Endpoint,
-    /// The input partitions of its active tasks, by topic.
+    /// The input partitions of the member's active tasks, by topic.
     pub active: Vec<(TopicName, Vec<i32>)>,
-    /// The input partitions of its standby and warm-up tasks, by topic.
+    /// The input partitions of the member's standby and warm-up tasks, by topic.
     pub standby: Vec<(TopicName, Vec<i32>)>,
 }
 
@@ -278,7 +278,7 @@ pub enum StreamsGroupError {
     Request {
         /// Kafka's name of the field.
         field: &'static str,
-        /// What is wrong with it.
+        /// What is wrong with the field.
         fault: &'static str,
     },
     /// The topology is not valid.
@@ -291,13 +291,13 @@ pub enum StreamsGroupError {
     /// There is no such group, or it is of another type.
     #[error("the streams group was not found")]
     GroupNotFound,
-    /// The group does not know the member.
+    /// The member is not in the group: `UNKNOWN_MEMBER_ID`.
     #[error("the member is not in the group")]
     UnknownMember,
     /// The group is full.
     #[error("the group has reached its maximum of {max_size} members")]
     Full {
-        /// How many members it may have.
+        /// Kafka's `group.streams.max.size`.
         max_size: usize,
     },
     /// The request would exceed a limit of the coordinator: `GROUP_MAX_SIZE_REACHED`, or
@@ -327,8 +327,8 @@ pub enum StreamsGroupError {
     /// re-join.
     #[error("the member is in an unknown state; it must abandon all its tasks and rejoin")]
     UnknownState,
-    /// The assignor has failed, the group has reached its last epoch or has lost its topology, a
-    /// tag occurs twice, or a string is too long for the log.
+    /// The assignor failed, the group epoch would overflow, the group has no topology record, a
+    /// client tag occurs twice, or a string is too long for a record.
     #[error("the coordinator has failed")]
     Failed,
     /// The records of the request are not committed, or the coordinator is not ready.

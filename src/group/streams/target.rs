@@ -161,11 +161,11 @@ fn target_of(assignment: &TaskAssignment, index: usize, configured: &ConfiguredT
     }
 }
 
-/// A member, with its tasks by the indexes of their subtopologies.
+/// The assignor's input for one member. It refers to subtopologies by index.
 struct MemberInput<'g> {
     member: &'g Member<Streams>,
     tags: Vec<(&'g str, &'g str)>,
-    /// Its assigned tasks, by role: not its target, and without tasks pending revocation.
+    /// The member's assigned tasks by role, without tasks pending revocation.
     tasks: [Vec<TaskId>; 3],
     offsets: [Vec<(TaskId, i64)>; 2],
 }

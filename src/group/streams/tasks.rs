@@ -81,17 +81,17 @@ impl Tasks {
         TaskRole::ALL.into_iter().flat_map(of)
     }
 
-    /// Whether it has the task in this role. O(log tasks).
+    /// Whether the task is present in this role. O(log tasks).
     pub fn contains(&self, role: TaskRole, task: &Task) -> bool {
         self.of(role).binary_search(task).is_ok()
     }
 
-    /// How many tasks it has in all roles.
+    /// Returns the task count over all roles.
     pub fn len(&self) -> usize {
         self.active.len() + self.standby.len() + self.warmup.len()
     }
 
-    /// Whether it has no task in any role.
+    /// Whether there is no task in any role.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -154,7 +154,7 @@ pub struct CurrentTasks {
     pub epoch: i32,
     /// The previous member epoch.
     pub previous_epoch: i32,
-    /// The tasks that it may run.
+    /// The assigned tasks, which the member may run.
     pub assigned: OwnedTasks,
     /// The tasks pending revocation. The member still holds them.
     pub pending: OwnedTasks,
@@ -170,7 +170,7 @@ impl CurrentTasks {
         pending: OwnedTasks::EMPTY,
     };
 
-    /// Whether it holds a task in this role, assigned or pending revocation. O(log tasks).
+    /// Whether the member holds a task in this role, assigned or pending revocation. O(log tasks).
     pub fn holds(&self, role: TaskRole, task: &Task) -> bool {
         self.assigned.tasks.contains(role, task) || self.pending.tasks.contains(role, task)
     }

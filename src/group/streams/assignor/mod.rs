@@ -39,13 +39,13 @@ pub struct TaskId {
     pub partition: i32,
 }
 
-/// A subtopology, as an assignor sees it.
+/// A subtopology in the input of an assignor.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SubtopologySpec<'a> {
     /// The subtopology's id.
     pub id: &'a str,
-    /// The number of its tasks.
+    /// The task count.
     pub tasks: u32,
     /// Whether it has a changelog topic. Only stateful tasks have standbys.
     pub is_stateful: bool,
@@ -58,13 +58,13 @@ impl<'a> SubtopologySpec<'a> {
     }
 }
 
-/// A member, as an assignor sees it. Its lists may name partitions that do not exist.
+/// A member in the input of an assignor. Its lists may contain tasks that do not exist.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TaskMemberSpec<'a> {
     /// The member's id.
     pub id: &'a str,
-    /// The instance of the application. Its members share a state directory.
+    /// The process id of the application instance, whose members share a state directory.
     pub process_id: &'a str,
     /// The instance id of a static member.
     pub instance_id: Option<&'a str>,
@@ -72,11 +72,11 @@ pub struct TaskMemberSpec<'a> {
     pub rack_id: Option<&'a str>,
     /// The member's client tags, as keys and values.
     pub client_tags: &'a [(&'a str, &'a str)],
-    /// The active tasks of its current assignment, without those that are pending revocation.
+    /// The active tasks of the member's current assignment, without tasks pending revocation.
     pub active: &'a [TaskId],
-    /// The standby tasks of its current assignment.
+    /// The standby tasks of the member's current assignment.
     pub standby: &'a [TaskId],
-    /// The warm-up tasks of its current assignment.
+    /// The warm-up tasks of the member's current assignment.
     pub warmup: &'a [TaskId],
     /// For each task whose state the member has on disk, the sum of its changelog offsets.
     pub task_offsets: &'a [(TaskId, i64)],
@@ -91,7 +91,7 @@ impl<'a> TaskMemberSpec<'a> {
     }
 }
 
-/// A streams group, as an assignor sees it.
+/// The input of an assignor: a streams group's subtopologies, members and assignment configs.
 ///
 /// Deviation: Kafka's assignor iterates over hash tables. Here the order of the members breaks
 /// ties, and processes are ordered by id. In that order the result is Kafka's.

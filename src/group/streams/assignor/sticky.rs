@@ -32,12 +32,12 @@ pub(super) fn assign(group: &TaskGroupSpec<'_>) -> Result<TaskAssignment, Assign
 struct Task {
     id: TaskId,
     is_stateful: bool,
-    /// The member that has it as an active task. If several members do, the last of them.
+    /// The member that has this task as an active task. If several members do, the last one.
     previous_owner: Option<usize>,
-    /// Its range in `Sticky::candidates`.
+    /// The task's range in `Sticky::candidates`.
     candidates: Range<usize>,
     owner: Option<usize>,
-    /// Its range in `Sticky::standbys` after `keep_standbys`.
+    /// The task's range in `Sticky::standbys` after `keep_standbys`.
     kept_standbys: Range<usize>,
     missing_standbys: u32,
 }
@@ -62,8 +62,8 @@ struct Sticky {
     loads: Loads,
     active_quota: Quota,
     total_quota: Quota,
-    /// For each process, a task that it has. Standbys are assigned task by task, and every process
-    /// that has the current task is marked with it.
+    /// For each process, the index of a task that it has. Standbys are assigned task by task, and
+    /// every process that has the current task is marked with that task's index.
     marks: Vec<Option<usize>>,
 }
 
@@ -211,7 +211,7 @@ impl Sticky {
         self.total_quota.record(self.loads.counts[member]);
     }
 
-    /// Assigns standbys to members that have their state.
+    /// Assigns each standby to a member that already has the task's state, if there is one.
     fn keep_standbys(&mut self, by_partition: &[usize], replicas: u32) {
         for &task in by_partition.iter().rev() {
             if !self.tasks[task].is_stateful {
