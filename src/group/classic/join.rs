@@ -35,12 +35,12 @@ pub(in crate::group) struct StaticRejoin {
     /// The member's new key; `id` is its new member id.
     key: MemberKey,
     id: Arc<str>,
-    former_id: Arc<str>,
-    former_protocols: Vec<Protocol>,
+    old_id: Arc<str>,
+    old_protocols: Vec<Protocol>,
     /// The previous session timeout and rebalance timeout, in milliseconds.
-    former_timeouts: (i32, i32),
+    old_timeouts: (i32, i32),
     /// The leader before the request, which may be the member itself.
-    former_leader: Option<Arc<str>>,
+    old_leader: Option<Arc<str>>,
     can_skip_assignment: bool,
 }
 
@@ -230,11 +230,11 @@ impl ClassicGroupMut<'_> {
 
     /// Updates a member's metadata, and stores `request` as its awaiting `JoinGroup`.
     fn update(&mut self, key: MemberKey, request: RequestId, join: &JoinGroup<'_>) {
-        let former = self.group.members.update(key, join, Awaiting::new(request));
+        let old = self.group.members.update(key, join, Awaiting::new(request));
         // Deviation: Kafka never responds to the superseded request.
-        if let Some(former) = former {
+        if let Some(old) = old {
             let id = self.group.members.slot(key).map(|slot| slot.id.clone());
-            self.respond_to_join(former, JoinAnswer::error(ClassicGroupError::Superseded, id));
+            self.respond_to_join(old, JoinAnswer::error(ClassicGroupError::Superseded, id));
         }
     }
 
@@ -245,10 +245,10 @@ impl ClassicGroupMut<'_> {
     /// sync, and then rebalances.
     fn replace_static_member(&mut self, key: MemberKey, id: &Arc<str>) -> Option<MemberKey> {
         let slot = self.group.members.slot(key)?;
-        let (former_id, session_ms) = (slot.id.clone(), slot.session_timeout_ms);
+        let (old_id, session_ms) = (slot.id.clone(), slot.session_timeout_ms);
         let fenced = ClassicGroupError::FencedInstance;
         if let Some(awaiting) = self.group.members.set_join(key, None) {
-            self.respond_to_join(awaiting, JoinAnswer::error(fenced, Some(former_id)));
+            self.respond_to_join(awaiting, JoinAnswer::error(fenced, Some(old_id)));
         }
         if let Some(awaiting) = self.group.members.set_sync(key, None) {
             self.respond_to_sync(awaiting, fenced);
@@ -272,14 +272,14 @@ impl ClassicGroupMut<'_> {
         join: &JoinGroup<'_>,
     ) -> ClassicEvent {
         let members = &self.group.members;
-        let former_leader = self.group.leader_id();
-        let former_id = members.slot(key).map_or_else(|| id.clone(), |slot| slot.id.clone());
+        let old_leader = self.group.leader_id();
+        let old_id = members.slot(key).map_or_else(|| id.clone(), |slot| slot.id.clone());
         let session_ms = members.slot(key).map_or(0, |slot| slot.session_timeout_ms);
         let member = members.member(key);
-        let former_timeouts = (session_ms, member.map_or(0, |member| member.rebalance_timeout_ms));
-        let former_protocols = member.map(|member| member.protocols.clone()).unwrap_or_default();
+        let old_timeouts = (session_ms, member.map_or(0, |member| member.rebalance_timeout_ms));
+        let old_protocols = member.map(|member| member.protocols.clone()).unwrap_or_default();
         let (group, instance) = (self.id, join.instance_id);
-        info!(group, instance, member = &*id, fenced = &*former_id, "a static member has rejoined");
+        info!(group, instance, member = &*id, fenced = &*old_id, "a static member has rejoined");
         let key = self.replace_static_member(key, &id).unwrap_or(key);
         if let Some(member) = self.group.members.member_mut(key) {
             member.is_new = false;
@@ -290,7 +290,7 @@ impl ClassicGroupMut<'_> {
         }
         if self.group.state != ClassicGroupState::Stable
             || self.group.select_protocol() != self.group.protocol
-            || self.group.rejoin_needs_rebalance(key, &former_protocols)
+            || self.group.rejoin_needs_rebalance(key, &old_protocols)
         {
             self.rebalance_or_complete("a static member has rejoined, and needs a new assignment");
             return ClassicEvent::Awaiting { key, request };
@@ -301,10 +301,10 @@ impl ClassicGroupMut<'_> {
             request,
             key,
             id,
-            former_id,
-            former_protocols,
-            former_timeouts,
-            former_leader,
+            old_id,
+            old_protocols,
+            old_timeouts,
+            old_leader,
             can_skip_assignment,
         };
         ClassicEvent::Rejoined(Box::new(rejoin))
@@ -324,13 +324,13 @@ impl ClassicGroupMut<'_> {
                 let mut response = self.group.join_response(it.key, false);
                 response.result = Err(ClassicGroupError::Coordinator { code });
                 response.member_id = None;
-                response.leader = it.former_leader;
+                response.leader = it.old_leader;
                 self.group.members.set_join(it.key, None);
                 self.respond_to_join(awaiting, response);
-                self.group.members.restore_protocols(it.key, it.former_protocols);
-                self.group.members.set_timeouts(it.key, it.former_timeouts);
-                if self.group.members.find(&it.former_id).is_none() {
-                    self.replace_static_member(it.key, &it.former_id);
+                self.group.members.restore_protocols(it.key, it.old_protocols);
+                self.group.members.set_timeouts(it.key, it.old_timeouts);
+                if self.group.members.find(&it.old_id).is_none() {
+                    self.replace_static_member(it.key, &it.old_id);
                 }
             }
             // Rebalance, so that the next generation's record persists the new member id.
@@ -351,7 +351,7 @@ impl ClassicGroupMut<'_> {
         response.skip_assignment = skip_assignment;
         if !it.can_skip_assignment {
             // Without `SkipAssignment`, send the old leader id, so that the member does not assign.
-            response.leader.clone_from(&it.former_leader);
+            response.leader.clone_from(&it.old_leader);
         }
         self.group.members.set_join(it.key, None);
         self.respond_to_join(awaiting, response);

@@ -98,8 +98,8 @@ impl Member {
     /// Whether `protocols` equals the member's list: the same names and metadata, in the same
     /// order.
     pub(in crate::group) fn has_same_protocols(&self, protocols: &[GroupProtocol<'_>]) -> bool {
-        let known = self.protocols.iter().map(|it| (&*it.name, &it.metadata));
-        known.eq(protocols.iter().map(|it| (it.name, it.metadata)))
+        let current = self.protocols.iter().map(|it| (&*it.name, &it.metadata));
+        current.eq(protocols.iter().map(|it| (it.name, it.metadata)))
     }
 }
 
@@ -313,10 +313,10 @@ impl Members {
     ) -> Result<MemberKey, ClassicGroupError> {
         let key = self.find(member_id);
         let member = key.and_then(|key| self.member(key));
-        let is_known = |member: &Member| member.instance_id.as_deref() == instance_id;
+        let is_owner = |member: &Member| member.instance_id.as_deref() == instance_id;
         let owner = match instance_id {
             None => None,
-            Some(_) if member.is_some_and(is_known) => Some(member_id),
+            Some(_) if member.is_some_and(is_owner) => Some(member_id),
             Some(id) => self.find_instance(id).and_then(|key| Some(&*self.slot(key)?.id)),
         };
         validate_member(member_id, instance_id, owner, member.is_some())?;
@@ -334,14 +334,14 @@ impl Members {
         id: &Arc<str>,
         session_timeout_ms: i32,
     ) -> MemberKey {
-        let key = self.take_slot(id, session_timeout_ms);
+        let key = self.unlinked_slot(id, session_timeout_ms);
         self.pending.push(&mut self.slots, key);
         key
     }
 
     /// Finds or creates the slot of `id`, unlinked from both lists. `id` may be pending, but must
     /// not belong to a member.
-    fn take_slot(&mut self, id: &Arc<str>, session_timeout_ms: i32) -> MemberKey {
+    fn unlinked_slot(&mut self, id: &Arc<str>, session_timeout_ms: i32) -> MemberKey {
         if let Some(key) = self.slots.find(id).map(MemberKey) {
             self.pending.remove(&mut self.slots, key);
             if let Some(slot) = self.slots.get_mut(key.0) {
@@ -380,7 +380,7 @@ impl Members {
         member: Member,
     ) -> MemberKey {
         self.protocols.add(&member.protocols);
-        let key = self.take_slot(id, session_timeout_ms);
+        let key = self.unlinked_slot(id, session_timeout_ms);
         if let Some(instance_id) = &member.instance_id {
             self.instances.insert(instance_id.clone(), key);
         }
@@ -436,15 +436,15 @@ impl Members {
     /// O(protocols).
     ///
     /// Deviation: Kafka restores them unconditionally, which can leave no common protocol.
-    pub(in crate::group) fn restore_protocols(&mut self, key: MemberKey, former: Vec<Protocol>) {
+    pub(in crate::group) fn restore_protocols(&mut self, key: MemberKey, old: Vec<Protocol>) {
         let others = self.len().saturating_sub(1);
         let member = self.slots.get_mut(key.0).and_then(|slot| slot.member.as_deref_mut());
         if let Some(member) = member {
             self.protocols.remove(&member.protocols);
-            if former.iter().any(|protocol| self.protocols.is_supported_by(&protocol.name, others))
+            if old.iter().any(|protocol| self.protocols.is_supported_by(&protocol.name, others))
             {
                 self.bytes -= member.metadata_bytes();
-                member.protocols = former;
+                member.protocols = old;
                 self.bytes += member.metadata_bytes();
             }
             self.protocols.add(&member.protocols);
@@ -483,10 +483,10 @@ impl Members {
         join: Option<Awaiting>,
     ) -> Option<Awaiting> {
         let member = self.slots.get_mut(key.0)?.member.as_deref_mut()?;
-        let former = core::mem::replace(&mut member.join, join);
+        let old = core::mem::replace(&mut member.join, join);
         self.awaiting_join += usize::from(join.is_some());
-        self.awaiting_join -= usize::from(former.is_some());
-        former
+        self.awaiting_join -= usize::from(old.is_some());
+        old
     }
 
     /// Sets or clears a member's awaiting `SyncGroup`. Returns the previous one.

@@ -203,7 +203,7 @@ impl ClassicGroup {
     pub(in crate::group) fn update_subscribed_topics(&mut self) {
         let name = |topic: &Text<'_>| TopicName::from(&*topic.to_str_lossy());
         self.topics = self.decode_topics().map(|topics| topics.iter().map(name).collect());
-        self.recount();
+        self.recompute_bytes();
     }
 
     /// Whether a static member's rejoin needs a rebalance. `old` is the member's previous protocol
@@ -212,35 +212,35 @@ impl ClassicGroup {
     /// Deviation: Kafka keeps the assignment if the member subscribes to other topics
     /// (KAFKA-12759), and if it was restarted between the two rounds of a cooperative rebalance.
     /// Either leaves partitions without a consumer.
-    pub(super) fn rejoin_needs_rebalance(&self, key: MemberKey, former: &[Protocol]) -> bool {
+    pub(super) fn rejoin_needs_rebalance(&self, key: MemberKey, old: &[Protocol]) -> bool {
         let is_assignment_stale = || {
             let (member, protocol) = (self.members.member(key)?, self.protocol.as_deref()?);
-            let former = &former.iter().find(|it| *it.name == *protocol)?.metadata;
+            let old = &old.iter().find(|it| *it.name == *protocol)?.metadata;
             let topics = |bytes| {
                 let mut topics: Vec<_> = subscribed_topics(bytes).ok()?.iter().collect();
                 sort(&mut topics);
                 topics.dedup();
                 Some(topics)
             };
-            if topics(former)? != topics(member.metadata(protocol)?)? {
+            if topics(old)? != topics(member.metadata(protocol)?)? {
                 return Some(true);
             }
             // Partitions that the member had to revoke stay unassigned until the follow-up
             // rebalance, which the member would have triggered had it not restarted.
             let assigned = Assignment::decode(&member.assignment).ok()?.partitions;
-            let owned = Subscription::decode(former).ok()?.owned;
+            let owned = Subscription::decode(old).ok()?.owned;
             let is_subscribed =
                 |topic: Text<'_>| topic.as_str().is_some_and(|it| self.is_subscribed(it));
-            let mut withheld = BTreeSet::new();
-            withheld.extend(partitions(&owned).filter(|it| is_subscribed(it.0)));
+            let mut unassigned = BTreeSet::new();
+            unassigned.extend(partitions(&owned).filter(|it| is_subscribed(it.0)));
             let others = self.members.iter().map(|(_, _, it)| Assignment::decode(&it.assignment));
             for list in [assigned].into_iter().chain(others.flatten().map(|it| it.partitions)) {
-                if withheld.is_empty() {
+                if unassigned.is_empty() {
                     break;
                 }
-                partitions(&list).for_each(|partition| _ = withheld.remove(&partition));
+                partitions(&list).for_each(|partition| _ = unassigned.remove(&partition));
             }
-            Some(!withheld.is_empty())
+            Some(!unassigned.is_empty())
         };
         self.has_protocol_type(CONSUMER) && is_assignment_stale() == Some(true)
     }
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tie_ends_as_in_a_java_hash_table() {
+    fn ties_are_broken_in_java_hash_map_order() {
         let buckets = ["sticky", "range", "roundrobin", "cooperative-sticky"].map(bucket);
         assert_eq!(buckets, [8, 9, 10, 15]);
         let buckets = ["compatible", "eager", "connect", "sessioned"].map(bucket);
@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn votes_for_many_names_are_counted_like_those_for_few() {
+    fn the_most_votes_win_among_many_protocols() {
         let winner = |votes: &'static str| elect(votes.split(' ').map(|name| [name]), |_| true);
         assert_eq!(winner("b c d e f g h i j k b k j k"), Some("k"));
         assert_eq!(winner("b c d e f g h i j k k b"), Some("b"));
@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_name_that_all_list_is_selected() {
+    fn only_a_protocol_that_all_members_support_is_selected() {
         assert_eq!(select_protocol([["a", "b"], ["b", "c"]]), Some("b"));
         assert_eq!(select_protocol([["a", "a"], ["b", "b"]]), None);
         assert_eq!(select_protocol([["a", "a"], ["b", "a"]]), Some("a"));
@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_counted_once_a_member_and_forgotten_with_the_last() {
+    fn a_protocol_counts_once_per_member_and_is_removed_with_its_last_member() {
         let metadata = Bytes::new();
         let mut counts = ProtocolCounts::new(3);
         let mut one = counts.to_protocols(&list(&["a", "b", "a"], &metadata));

@@ -31,10 +31,10 @@ impl ClassicGroupMut<'_> {
                 Ok(None)
             }
             ClassicGroupState::CompletingRebalance => {
-                let former = self.group.members.set_sync(key, Some(Awaiting::new(request)));
+                let old = self.group.members.set_sync(key, Some(Awaiting::new(request)));
                 // Deviation: Kafka never responds to the superseded request.
-                if let Some(former) = former {
-                    self.respond_to_sync(former, ClassicGroupError::Superseded);
+                if let Some(old) = old {
+                    self.respond_to_sync(old, ClassicGroupError::Superseded);
                 }
                 self.mark_synced(key);
                 // Deviation: Kafka writes a leader's second assignment while the first is in
@@ -43,7 +43,7 @@ impl ClassicGroupMut<'_> {
                     if !self.group.is_assigning {
                         return Ok(Some(self.assign(sync)));
                     }
-                    if former.is_none() {
+                    if old.is_none() {
                         // An upgrade failed the leader's first `SyncGroup`, and was then rolled
                         // back. The completion of the assignment write may have been missed.
                         self.rebalance("an upgrade was rolled back");
@@ -65,13 +65,13 @@ impl ClassicGroupMut<'_> {
         sync: &SyncGroup<'_>,
     ) -> Result<(), ClassicGroupError> {
         let group = &*self.group;
-        let other = |sent: Option<&str>, own: Option<&str>| {
-            sent.zip(own).is_some_and(|(sent, own)| sent != own)
+        let differs = |sent: Option<&str>, ours: Option<&str>| {
+            sent.zip(ours).is_some_and(|(sent, ours)| sent != ours)
         };
-        if other(sync.protocol_type, group.protocol_type.as_deref()) {
+        if differs(sync.protocol_type, group.protocol_type.as_deref()) {
             return Err(ClassicGroupError::Protocols);
         }
-        if !other(sync.protocol, group.protocol.as_deref()) {
+        if !differs(sync.protocol, group.protocol.as_deref()) {
             return Ok(());
         }
         let member = group.members.member(key).zip(sync.protocol);
@@ -118,7 +118,7 @@ impl ClassicGroupMut<'_> {
                 };
             }
         }
-        self.group.recount();
+        self.group.recompute_bytes();
         self.group.is_assigning = true;
         self.write(|member| &member.next_assignment);
         ClassicEvent::Assigned { generation: self.group.generation }
@@ -154,7 +154,7 @@ impl ClassicGroupMut<'_> {
             handle.send_assignment(key, awaiting);
             handle.renew_session(key);
         });
-        self.group.recount();
+        self.group.recompute_bytes();
         self.transition_to(ClassicGroupState::Stable);
         true
     }

@@ -121,9 +121,9 @@ impl GroupCoordinator {
     ) -> Result<impl Iterator<Item = ListedGroup<'a>>, ErrorCode> {
         self.runtime.check_available()?;
         // A filter may be long, so cache its result for each of the few states and types.
-        let mut verdicts = BTreeMap::new();
+        let mut cache = BTreeMap::new();
         Ok(self.committed_groups().map(|group| group.listed()).filter(move |group| {
-            *verdicts
+            *cache
                 .entry((group.state, group.group_type))
                 .or_insert_with(|| filter.matches(group))
         }))
@@ -138,12 +138,12 @@ impl GroupCoordinator {
         env: &mut GroupEnv<'_>,
     ) {
         if let Err(code) = self.runtime.check_available() {
-            let refused = Err(DeleteGroupError::Coordinator { code });
-            let groups = group_ids.iter().map(|&id| (Box::from(id), refused)).collect();
+            let error = Err(DeleteGroupError::Coordinator { code });
+            let groups = group_ids.iter().map(|&id| (Box::from(id), error)).collect();
             return self.respond(request, GroupResponse::DeleteGroups(groups));
         }
-        let mut named = BTreeSet::new();
-        let distinct = group_ids.iter().copied().filter(|&id| named.insert(id));
+        let mut seen = BTreeSet::new();
+        let distinct = group_ids.iter().copied().filter(|&id| seen.insert(id));
         let results: Vec<_> =
             distinct.map(|id| (Box::<str>::from(id), self.may_delete(id))).collect();
         for (id, result) in &results {
@@ -181,7 +181,7 @@ impl GroupCoordinator {
             Kind::Consumer(group) => group.put_tombstones(id, &mut self.runtime.journal.records),
             Kind::Classic(_) => self.runtime.put_classic_tombstone(id),
             Kind::Streams(group) => {
-                group.specific.on_delete(&mut self.runtime.timers);
+                group.typed.on_delete(&mut self.runtime.timers);
                 StreamsGroup::put_tombstones(id, &mut self.runtime.journal.records);
             }
             Kind::Unsupported(_) => {

@@ -80,14 +80,14 @@ impl GroupCoordinator {
             Ok(Some(handle.incarnation).zip(handle.join(request, join, env.random)?))
         });
         let event = joined.unwrap_or_else(|error| {
-            let has_no_id = matches!(
+            let omits_id = matches!(
                 error,
                 ClassicGroupError::Full { .. }
                     | ClassicGroupError::NotStatic
                     | ClassicGroupError::OtherType
                     | ClassicGroupError::Coordinator { .. }
             );
-            let member_id = Some(join.member_id).filter(|id| !has_no_id && !id.is_empty());
+            let member_id = Some(join.member_id).filter(|id| !omits_id && !id.is_empty());
             let response = JoinAnswer::error(error, member_id.map(Arc::from));
             self.respond(request, GroupResponse::JoinGroup(response));
             None
@@ -315,8 +315,8 @@ impl GroupCoordinator {
         env: &mut GroupEnv<'_>,
     ) {
         // An `Awaiting` event matters only if a write can still fail.
-        let matters = !matches!(event, None | Some((_, ClassicEvent::Awaiting { .. })));
-        if matters || !self.runtime.journal.is_idle() {
+        let must_defer = !matches!(event, None | Some((_, ClassicEvent::Awaiting { .. })));
+        if must_defer || !self.runtime.journal.is_idle() {
             self.finish_operation(event.map(|(group, it)| DeferredEvent::Classic(group, it)), env);
         }
     }
@@ -371,9 +371,9 @@ impl GroupCoordinator {
         let event = match group.and_then(|mut group| group.join(request, join, env.random)) {
             Ok(JoinOutcome::Respond(event)) => Ok(DeferredEvent::ClassicMember(event)),
             Ok(JoinOutcome::Downgrade(classic, needs_rebalance)) => self
-                .downgrade_by_joiner(request, key, *classic, needs_rebalance, join, env)
+                .downgrade_on_rejoin(request, key, *classic, needs_rebalance, join, env)
                 .ok_or_else(unknown),
-            Err(refusal) => Err(refusal),
+            Err(error) => Err(error),
         };
         match event {
             Ok(event) => self.finish_operation(Some(event), env),
@@ -438,11 +438,11 @@ impl GroupCoordinator {
     ) {
         let ClassicMemberResponse { request, group, member_id, session_ms, sync_ms, response } =
             event;
-        let met_deadline = if sync_ms.is_some() { TimeoutKind::Join } else { TimeoutKind::Sync };
+        let to_cancel = if sync_ms.is_some() { TimeoutKind::Join } else { TimeoutKind::Sync };
         let handle = self.modern::<Consumer>(group.key, env).filter(|it| it.incarnation == group);
         match (handle.and_then(|it| Some((it.group.find(&member_id)?, it))), result) {
             (Some((key, mut handle)), Ok(())) => {
-                handle.cancel_timer(key, met_deadline);
+                handle.cancel_timer(key, to_cancel);
                 handle.set_timer(key, TimeoutKind::Session, session_ms);
                 if let Some(sync_ms) = sync_ms {
                     handle.set_timer(key, TimeoutKind::Sync, sync_ms);
@@ -450,7 +450,7 @@ impl GroupCoordinator {
             }
             // Deviation: the join may still commit, so start the session timer. Kafka does not.
             (Some((key, mut handle)), Err(WriteFailure::TimedOut)) => handle.sync_timers(key),
-            (None, Ok(())) => self.cancel_displaced_timer(group, &member_id, met_deadline),
+            (None, Ok(())) => self.cancel_timer_in_undo(group, &member_id, to_cancel),
             _ => {}
         }
         self.respond(request, GroupResponse::from(response).with_write_result(result));
@@ -460,7 +460,7 @@ impl GroupCoordinator {
     /// or downgrade, in case that change is rolled back. O(uncommitted changes).
     ///
     /// Deviation: Kafka retries a rejected removal even if the member has rejoined meanwhile.
-    fn cancel_displaced_timer(
+    fn cancel_timer_in_undo(
         &mut self,
         incarnation: Incarnation,
         member_id: &str,
@@ -526,7 +526,7 @@ impl GroupCoordinator {
     /// Deviation: that member becomes the leader, so that a client watches for new partitions, and
     /// a rebalance begins unless all members are reconciled. In Kafka there is no leader, members
     /// do not receive their assignments, and the response has a generation that Kafka then rejects.
-    fn downgrade_by_joiner(
+    fn downgrade_on_rejoin(
         &mut self,
         request: RequestId,
         key: GroupKey,

@@ -43,7 +43,7 @@ impl GroupCoordinator {
     ) {
         match self.handle_heartbeat(request, heartbeat, env) {
             Ok(response) => {
-                self.release_awaiting_members();
+                self.fail_awaiting_on_upgrade();
                 let response = GroupResponse::ConsumerGroupHeartbeat(Ok(response));
                 self.respond_when_committed(request, response, env);
             }
@@ -119,7 +119,7 @@ impl GroupCoordinator {
     /// Deviation: this happens only after the upgrading heartbeat has succeeded. In Kafka a
     /// consumer that is rejected repeatedly keeps a classic group from ever completing its
     /// rebalance.
-    fn release_awaiting_members(&mut self) {
+    fn fail_awaiting_on_upgrade(&mut self) {
         for undo in self.runtime.journal.current_undo() {
             if let Undo::Group { before: Some(group), .. } = undo
                 && let Kind::Classic(classic) = &mut group.kind

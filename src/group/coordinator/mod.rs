@@ -227,7 +227,7 @@ impl GroupCoordinator {
         env: &mut GroupEnv<'_>,
     ) {
         match self.runtime.journal.appended(write, result) {
-            Some(refusal) => self.roll_back_write(write, refusal, env),
+            Some(rollback) => self.roll_back_write(write, rollback, env),
             None => self.complete_deferred(env),
         }
     }
@@ -373,9 +373,9 @@ impl GroupCoordinator {
         let group =
             Group { id: id.into(), serial: self.created_groups, kind, backoff: Backoff::default() };
         let (key, before) = match found.and_then(|key| Some((key, self.groups.get_mut(key)?))) {
-            Some((key, former)) => {
+            Some((key, old)) => {
                 group.subscribe(&mut self.subscriptions);
-                (key, Some(Box::new(mem::replace(former, group))))
+                (key, Some(Box::new(mem::replace(old, group))))
             }
             None => (self.groups.insert(id, group), None),
         };

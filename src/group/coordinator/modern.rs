@@ -204,7 +204,7 @@ impl GroupCoordinator {
             if K::has_no_records(group) {
                 self.remove_group(key);
             } else if !self.runtime.is_loading() {
-                group.specific.sync_subscription(id, &mut self.subscriptions, UnusedHash::Dropped);
+                group.typed.sync_subscription(id, &mut self.subscriptions, UnusedHash::Dropped);
             }
         }
     }

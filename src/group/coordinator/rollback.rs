@@ -215,10 +215,10 @@ impl GroupCoordinator {
             let Some(Group { id, kind, .. }) = self.groups.get_mut(key) else { continue };
             match kind {
                 Kind::Consumer(group) => {
-                    group.specific.sync_subscription(id, &mut self.subscriptions, UnusedHash::Kept);
+                    group.typed.sync_subscription(id, &mut self.subscriptions, UnusedHash::Kept);
                 }
                 Kind::Streams(group) => {
-                    group.specific.sync_subscription(id, &mut self.subscriptions, UnusedHash::Kept);
+                    group.typed.sync_subscription(id, &mut self.subscriptions, UnusedHash::Kept);
                 }
                 Kind::Classic(_) | Kind::Unsupported(_) => {}
             }
@@ -270,8 +270,8 @@ impl GroupCoordinator {
     pub(super) fn committed_groups(&self) -> impl Iterator<Item = CommittedGroup<'_>> {
         let mut changed = BTreeMap::new();
         for change in self.runtime.journal.undo_entries().rev() {
-            let now = || self.groups.get(change.group()).map(CommittedGroup::of);
-            let group = changed.entry(change.group()).or_insert_with(now);
+            let live = || self.groups.get(change.group()).map(CommittedGroup::of);
+            let group = changed.entry(change.group()).or_insert_with(live);
             *group = change.before(group.take());
         }
         let unchanged: Vec<_> = { self.groups.iter() }

@@ -71,14 +71,14 @@ impl StreamsState {
             return;
         }
         for change in changes {
-            let now = groups.get(change.group());
+            let live = groups.get(change.group());
             match change {
                 Undo::Group { before, .. } => {
-                    self.queue_changed(now.into_iter().chain(before.as_deref()));
+                    self.queue_changed(live.into_iter().chain(before.as_deref()));
                 }
                 Undo::Streams(ModernUndo { state, .. }) => {
                     let with_new_epochs =
-                        now.filter(|it| epochs_of(&it.kind) != Some(state.epochs));
+                        live.filter(|it| epochs_of(&it.kind) != Some(state.epochs));
                     self.queue_changed(with_new_epochs);
                 }
                 Undo::Consumer(_) => {}

@@ -77,8 +77,8 @@ impl Group {
     /// its id.
     pub(super) fn subscribe(&self, subscriptions: &mut Subscriptions) {
         match &self.kind {
-            Kind::Consumer(group) => subscriptions.subscribe(&self.id, group.specific.topics()),
-            Kind::Streams(group) => subscriptions.subscribe(&self.id, group.specific.topics()),
+            Kind::Consumer(group) => subscriptions.subscribe(&self.id, group.typed.topics()),
+            Kind::Streams(group) => subscriptions.subscribe(&self.id, group.typed.topics()),
             Kind::Classic(_) | Kind::Unsupported(_) => subscriptions.remove(&self.id),
         }
     }
@@ -87,14 +87,14 @@ impl Group {
 impl HeapSize for Group {
     /// O(1).
     fn heap_size(&self) -> usize {
-        let own = match &self.kind {
+        let state = match &self.kind {
             Kind::Classic(group) => group.heap_size(),
             // `Subscriptions` has a copy of the id.
             Kind::Consumer(group) => group.heap_size() + heap::allocation(self.id.len()),
             Kind::Streams(group) => group.heap_size() + heap::allocation(self.id.len()),
             Kind::Unsupported(group) => group.heap_size(),
         };
-        self.id.heap_size() + own
+        self.id.heap_size() + state
     }
 }
 
@@ -219,7 +219,7 @@ impl GroupTable {
             (Kind::Streams(group), TimerKey::Member(_, member, timeout)) => {
                 group.timer(member, timeout)
             }
-            (Kind::Streams(group), TimerKey::Group(_)) => Some(&mut group.specific.initial_delay),
+            (Kind::Streams(group), TimerKey::Group(_)) => Some(&mut group.typed.initial_delay),
             (Kind::Consumer(_) | Kind::Unsupported(_), _) => None,
         }
     }

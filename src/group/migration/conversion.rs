@@ -79,14 +79,14 @@ impl Upgrade {
         config: &ConsumerConfig,
         env: &GroupEnv<'_>,
     ) -> Result<Self, ConsumerGroupError> {
-        let refused = ConsumerGroupError::NoGroup;
+        let rejected = ConsumerGroupError::NoGroup;
         if !matches!(config.migration, MigrationPolicy::Bidirectional | MigrationPolicy::Upgrade)
             || !classic.has_protocol_type(CONSUMER)
             || classic.members.len() > config.modern.max_size
             // Only a corrupt log has a member id that does not fit into a key.
             || classic.members.iter().any(|(_, slot, _)| slot.id.len() > SHORT_STRING_MAX)
         {
-            return Err(refused);
+            return Err(rejected);
         }
         backoff.may_rebalance(env.now)?;
         // Deviation: Kafka assumes that members own exactly their target assignments, and may give
@@ -95,7 +95,7 @@ impl Upgrade {
             let code = ErrorCode::CoordinatorLoadInProgress;
             return Err(ConsumerGroupError::Unavailable { code });
         }
-        let (members, has_unrevoked) = convert(classic, env.image).ok_or(refused)?;
+        let (members, has_unrevoked) = convert(classic, env.image).ok_or(rejected)?;
         // Members never have epoch 0, which is reserved for join requests.
         let epoch = classic.generation.max(i32::from(!members.is_empty()));
         let was_reconciled = classic.state == ClassicGroupState::Stable
@@ -153,9 +153,9 @@ impl Upgrade {
 /// Deviation: Kafka does not check this, so if a static member causes the upgrade, an incomplete
 /// assignment remains the target assignment.
 fn is_fully_assigned(group: &ConsumerGroup, image: &dyn MetadataImage) -> bool {
-    let topics = group.specific.topics().filter_map(|name| image.topic_by_name(name));
+    let topics = group.typed.topics().filter_map(|name| image.topic_by_name(name));
     let partitions = topics.filter_map(|topic| usize::try_from(topic.partition_count()).ok());
-    let read = group.members().flat_map(|(_, member)| {
+    let assigned = group.members().flat_map(|(_, member)| {
         member.target().iter().filter(|it| {
             image.topic_by_id(it.topic_id).is_some_and(|topic| {
                 (0..topic.partition_count()).contains(&it.partition)
@@ -163,7 +163,7 @@ fn is_fully_assigned(group: &ConsumerGroup, image: &dyn MetadataImage) -> bool {
             })
         })
     });
-    read.count() == partitions.sum::<usize>()
+    assigned.count() == partitions.sum::<usize>()
 }
 
 /// Returns the converted members sorted by id, and whether any member still owns a partition that
@@ -199,9 +199,9 @@ fn convert(group: &ClassicGroup, image: &dyn MetadataImage) -> Option<(Vec<NewMe
     for claimants in claimed.chunk_by(|(one, ..), (next, ..)| one == next) {
         // If no claimant has to revoke the partition, the first by member id owns it. Otherwise the
         // strongest claim wins.
-        let is_held = claimants.iter().any(|&(.., claim)| claim.is_revoking());
+        let must_revoke = claimants.iter().any(|&(.., claim)| claim.is_revoking());
         let &(partition, index, claim) =
-            claimants.iter().min_by_key(|&&(.., claim)| is_held.then_some(claim))?;
+            claimants.iter().min_by_key(|&&(.., claim)| must_revoke.then_some(claim))?;
         has_unrevoked |= claim.is_revoking();
         members.get_mut(index)?.owned.push(partition);
     }
@@ -221,16 +221,16 @@ fn claims(
     let assigned = partitions_in(&member.assignment, image)?;
     let is_assigned = |partition: &TopicIdPartition| assigned.binary_search(partition).is_ok();
     let reported = || known_partitions(subscription.owned.iter(), image);
-    let (read, maybe_owned) = match &member.synced_assignment {
+    let (owned, maybe_owned) = match &member.synced_assignment {
         Some(synced_assignment) => (partitions_in(synced_assignment, image)?, reported()),
         None => (reported(), Vec::new()),
     };
-    let read = read
+    let owned = owned
         .into_iter()
         .map(|it| (it, if is_assigned(&it) { Claim::Retained } else { Claim::Revoking }));
     let maybe_owned =
         maybe_owned.into_iter().filter(|it| !is_assigned(it)).map(|it| (it, Claim::Reported));
-    Some(read.chain(maybe_owned).chain(assigned.iter().map(|&it| (it, Claim::Assigned))).collect())
+    Some(owned.chain(maybe_owned).chain(assigned.iter().map(|&it| (it, Claim::Assigned))).collect())
 }
 
 /// The sorted partitions of an assignment. `None` if it cannot be decoded, or has user data.

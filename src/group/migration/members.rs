@@ -57,9 +57,9 @@ impl ConsumerGroupMut<'_> {
         group
             .check_size(by_id, by_instance, max)
             .map_err(|_| refused(ClassicGroupError::Full { max }))?;
-        let fits = join.protocol_type == CONSUMER
+        let is_compatible = join.protocol_type == CONSUMER
             && join.protocols.iter().any(|protocol| group.all_support(protocol.name));
-        if !fits {
+        if !is_compatible {
             return Err(refused(ClassicGroupError::Protocols));
         }
         let generated_id = join.member_id.is_empty().then(|| generate_member_id(random));
@@ -96,9 +96,9 @@ impl ConsumerGroupMut<'_> {
             _ => ClassicGroupError::Coordinator { code: ErrorCode::UnknownServerError },
         };
         let generation = self.group.epoch();
-        let downgrades = matches!(sender, Sender::Replaces(it) if self.downgrades_with(it));
+        let downgrades = matches!(sender, Sender::Replaces(it) if self.rejoin_downgrades(it));
         let updated = |before: Option<&MemberMetadata>| {
-            Some(classic_metadata(before, join, &subscription)).filter(|now| before != Some(now))
+            Some(classic_metadata(before, join, &subscription)).filter(|new| before != Some(new))
         };
         let update = self.update_metadata(request, sender, member_id, true, updated);
         let update = update.map_err(failed)?;
@@ -139,7 +139,7 @@ impl ConsumerGroupMut<'_> {
     }
 
     /// Whether the group is downgraded if this static member rejoins with the classic protocol.
-    fn downgrades_with(&self, key: MemberKey) -> bool {
+    fn rejoin_downgrades(&self, key: MemberKey) -> bool {
         self.group.member(key).is_some_and(|member| member.metadata().classic.is_none())
             && self.group.classic_members() + 1 == self.group.len()
             && self.may_downgrade(self.group.len())
@@ -158,8 +158,8 @@ impl ConsumerGroupMut<'_> {
         let first = classic.protocols.first().ok_or(unknown)?;
         // Deviation: a member that joined before the upgrade sends its classic group's protocol.
         // Kafka returns a fatal error unless that is the member's first protocol.
-        let has_joined_here = member.timers.get(TimeoutKind::Sync).is_some();
-        let accepted = if has_joined_here { 1 } else { classic.protocols.len() };
+        let has_rejoined = member.timers.get(TimeoutKind::Sync).is_some();
+        let accepted = if has_rejoined { 1 } else { classic.protocols.len() };
         let is_accepted =
             |name| classic.protocols.iter().take(accepted).any(|it| &*it.name == name);
         if sync.protocol_type.is_some_and(|it| it != CONSUMER)

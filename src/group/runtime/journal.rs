@@ -216,8 +216,8 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
         let here = Mark { records: self.records.size(), undo };
         let start = self.splits.last().map(|split| split.records).unwrap_or_default();
         let previous = mem::replace(&mut self.last_split_point, here);
-        let is_between = start != previous.records && previous.records != here.records;
-        if is_between && !self.fits_batch(here.records.minus(start)) {
+        let can_split = start != previous.records && previous.records != here.records;
+        if can_split && !self.fits_batch(here.records.minus(start)) {
             self.splits.push(previous);
         }
     }
@@ -398,8 +398,8 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
         }
         let from = self.deferred.partition_point(|it| it.operation.last_write < id.0);
         self.failed.extend(self.deferred.drain(from..).map(|deferred| {
-            let is_own = deferred.operation.first_write.is_some_and(|first| first <= id.0);
-            let failure = if is_own && !is_shared {
+            let has_records = deferred.operation.first_write.is_some_and(|first| first <= id.0);
+            let failure = if has_records && !is_shared {
                 WriteFailure::Refused(code)
             } else {
                 WriteFailure::RefusedWithOthers

@@ -122,15 +122,15 @@ impl<K: Copy> Timers<K> {
     pub(crate) fn first_due<H: ?Sized>(
         &mut self,
         now: Monotonic,
-        holder: &mut H,
+        owners: &mut H,
         find: fn(&mut H, K) -> Option<&mut Option<Timer>>,
     ) -> Option<(Deadline, K)> {
         while let Some((&queued, &key)) =
             self.queue.first_key_value().filter(|(due, _)| due.at <= now)
         {
-            let held =
-                find(holder, key).and_then(Option::as_mut).filter(|timer| timer.queued == queued);
-            match held {
+            let current =
+                find(owners, key).and_then(Option::as_mut).filter(|timer| timer.queued == queued);
+            match current {
                 Some(timer) if timer.due == queued => return Some((queued, key)),
                 Some(timer) => {
                     timer.queued = timer.due;
@@ -164,24 +164,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn timers_end_by_deadline_and_then_in_the_order_in_which_they_were_set() {
+    fn timers_fire_by_deadline_and_then_in_the_order_in_which_they_were_set() {
         let at = Monotonic::from_millis;
         let mut timers = Timers::new();
-        let mut held = [None; 4];
+        let mut slots = [None; 4];
         for (key, ms) in [(0, 20), (1, 10), (2, 10), (3, 5), (1, 10), (0, 10), (3, 30)] {
-            timers.set(&mut held[key], key, at(ms));
+            timers.set(&mut slots[key], key, at(ms));
         }
-        timers.cancel(&mut held[2]);
-        let mut ended = alloc::vec::Vec::new();
+        timers.cancel(&mut slots[2]);
+        let mut fired = alloc::vec::Vec::new();
         for ms in [9, 10, 10, 10, 29, 30] {
             assert!(timers.next().is_none_or(|next| next <= at(30)));
-            let due = timers.first_due(at(ms), &mut held, |held, key| held.get_mut(key));
+            let due = timers.first_due(at(ms), &mut slots, |slots, key| slots.get_mut(key));
             if let Some((_, key)) = due {
-                timers.cancel(&mut held[key]);
-                ended.push((ms, key));
+                timers.cancel(&mut slots[key]);
+                fired.push((ms, key));
             }
         }
-        assert_eq!(ended, [(10, 1), (10, 0), (30, 3)]);
+        assert_eq!(fired, [(10, 1), (10, 0), (30, 3)]);
         assert_eq!(timers.next(), None);
     }
 }

@@ -40,14 +40,14 @@ impl HeapSize for &'static str {
     }
 }
 
-type Strings = Journal<&'static str, &'static str, Counter>;
+type TestJournal = Journal<&'static str, &'static str, Counter>;
 
 /// Creates a journal whose batches hold two records.
-fn journal() -> Strings {
+fn journal() -> TestJournal {
     Journal::new(Counter::default(), 120)
 }
 
-fn change(journal: &mut Strings, name: &'static str, has_record: bool) {
+fn change(journal: &mut TestJournal, name: &'static str, has_record: bool) {
     if has_record {
         journal.records.put_tombstone(name.as_bytes());
     }
@@ -55,13 +55,13 @@ fn change(journal: &mut Strings, name: &'static str, has_record: bool) {
     journal.push_undo(name);
 }
 
-fn run(journal: &mut Strings, name: &'static str, has_record: bool) {
+fn run(journal: &mut TestJournal, name: &'static str, has_record: bool) {
     change(journal, name, has_record);
     let operation = journal.finish(GroupWriteKind::Plain, Timestamp::from_millis(1));
     journal.defer(operation, Timers::<()>::new().due(Monotonic::from_millis(5)), name);
 }
 
-fn completed(journal: &mut Strings) -> Vec<(&'static str, Result<(), WriteFailure>)> {
+fn completed(journal: &mut TestJournal) -> Vec<(&'static str, Result<(), WriteFailure>)> {
     core::iter::from_fn(|| journal.poll_completed()).collect()
 }
 
@@ -89,7 +89,7 @@ fn operations_share_the_next_write_and_wait_for_the_high_watermark() {
 }
 
 #[test]
-fn a_refused_write_rolls_back_what_came_after_it() {
+fn a_rejected_write_rolls_back_all_later_operations() {
     let mut journal = journal();
     run(&mut journal, "a", true);
     let first = journal.poll_write().unwrap();
@@ -111,7 +111,7 @@ fn a_refused_write_rolls_back_what_came_after_it() {
 }
 
 #[test]
-fn a_rolled_back_operation_leaves_nothing() {
+fn a_rolled_back_operation_leaves_no_records_or_undo_entries() {
     let mut journal = journal();
     run(&mut journal, "a", true);
     for name in ["b", "c", "d"] {
