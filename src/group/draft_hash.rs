@@ -31,12 +31,12 @@ impl DraftTopicHash {
     /// rack counts once per partition.
     pub fn of(image: &(impl MetadataImage + ?Sized), topic: TopicView<'_>) -> Self {
         let count = topic.partition_count();
-        let mut head = times(i64::from(fold(topic.id().as_u128())));
-        head = times(head.wrapping_add(murmur3(topic.name().as_bytes())));
-        head = times(head.wrapping_add(hash_i32(count)));
+        let mut head = times_factor(i64::from(java_hash_code(topic.id().as_u128())));
+        head = times_factor(head.wrapping_add(murmur3(topic.name().as_bytes())));
+        head = times_factor(head.wrapping_add(hash_i32(count)));
         let mut sum = 0_i64;
         for partition in 0..count {
-            sum = sum.wrapping_add(times(hash_i32(partition)));
+            sum = sum.wrapping_add(times_factor(hash_i32(partition)));
             let replicas = topic.replicas(partition).unwrap_or_default();
             let racks = replicas.iter().filter_map(|&broker| image.rack(broker));
             for rack in racks.collect::<BTreeSet<_>>() {
@@ -58,12 +58,12 @@ impl fmt::Debug for DraftTopicHash {
     }
 }
 
-const fn times(value: i64) -> i64 {
+const fn times_factor(value: i64) -> i64 {
     value.wrapping_mul(FACTOR)
 }
 
 /// Java's `UUID.hashCode`: the XOR of its 32-bit words.
-fn fold(bits: u128) -> i32 {
+fn java_hash_code(bits: u128) -> i32 {
     let bytes = bits.to_be_bytes();
     let words = bytes.as_chunks().0.iter().map(|word| i32::from_be_bytes(*word));
     words.fold(0, |sum, word| sum ^ word)
@@ -85,17 +85,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_hash_is_the_lower_half_of_the_canonical_one() {
+    fn murmur3_is_the_lower_half_of_murmur3_x64_128() {
         assert_eq!(murmur3(b""), -7_122_613_646_888_064_702);
         assert_eq!(murmur3(b"foo"), 1_549_004_116_575_605_779);
         assert_eq!(murmur3(b"0123456789abcdefg"), -6_253_751_916_947_851_771);
     }
 
     #[test]
-    fn ids_are_folded_as_java_does() {
-        assert_eq!(fold(0x0102_0304_0506_0708_090a_0b0c_0d0e_0f10), 16);
-        assert_eq!(fold(0x8f3c_5a1e_7b2d_4906_badc_0ffe_e0dd_f00d), -1_374_622_485);
-        assert_eq!(fold(u128::MAX << 64), 0);
-        assert_eq!(fold(1 << 127), i32::MIN);
+    fn topic_id_hash_matches_java_uuid_hash_code() {
+        assert_eq!(java_hash_code(0x0102_0304_0506_0708_090a_0b0c_0d0e_0f10), 16);
+        assert_eq!(java_hash_code(0x8f3c_5a1e_7b2d_4906_badc_0ffe_e0dd_f00d), -1_374_622_485);
+        assert_eq!(java_hash_code(u128::MAX << 64), 0);
+        assert_eq!(java_hash_code(1 << 127), i32::MIN);
     }
 }

@@ -175,7 +175,7 @@ impl GroupMetadata {
     }
 
     /// Records that the hash was just computed for the current epoch, and sets the next deadline.
-    pub(super) const fn refreshed(&mut self, now: Monotonic) {
+    pub(super) const fn mark_refreshed(&mut self, now: Monotonic) {
         let at = now.saturating_add(REFRESH_INTERVAL_MS);
         self.deadline = Some(RefreshDeadline { at, epoch: self.epoch });
         self.is_refresh_lost = false;

@@ -9,9 +9,9 @@ use alloc::boxed::Box;
 
 /// A random UUID, version 4.
 pub(super) fn random_uuid(random: &mut dyn Random) -> Uuid {
-    const HALF_WORD: NonZeroU32 = NonZeroU32::new(1 << 16).unwrap();
-    let draws = (0..8).map(|_| u128::from(random.below(HALF_WORD)));
-    let bits = draws.fold(0, |bits, draw| bits << 16 | draw);
+    const CHUNK_BOUND: NonZeroU32 = NonZeroU32::new(1 << 16).unwrap();
+    let chunks = (0..8).map(|_| u128::from(random.below(CHUNK_BOUND)));
+    let bits = chunks.fold(0, |bits, chunk| bits << 16 | chunk);
     uuid::Builder::from_random_bytes(bits.to_be_bytes()).into_uuid()
 }
 

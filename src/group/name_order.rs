@@ -26,7 +26,7 @@ mod tests {
     use alloc::string::String;
 
     #[test]
-    fn names_are_ordered_as_their_code_units() {
+    fn names_compare_by_utf16_code_unit() {
         let characters = [
             '\0',
             '\u{1}',

@@ -323,7 +323,7 @@ impl Subscriptions {
             let may_have_replica = match topic.lookup {
                 Lookup::NotCached => true,
                 Lookup::Missing => false,
-                Lookup::Exists { brokers: on, .. } => on.may_intersect(brokers),
+                Lookup::Exists { brokers: filter, .. } => filter.may_intersect(brokers),
             };
             if may_have_replica && image.topic_by_name(&topic.name).is_some_and(has_replica) {
                 changed.push(key);
@@ -380,7 +380,7 @@ impl Subscriptions {
         let Self { groups, topics, .. } = self;
         let Some(entry) = groups.get_mut(key) else { return };
         let name_of = |topic| topics.get(topic).map_or("", Named::name);
-        let mut left = None;
+        let mut removed = None;
         match entry.topics.binary_search_by(|&topic| compare_names(name_of(topic), name)) {
             Err(index) if is_subscribed => {
                 let topic = topics.find_or_insert(name, || Topic::new(name));
@@ -391,7 +391,7 @@ impl Subscriptions {
                 entry.metadata_hash = None;
             }
             Ok(index) if !is_subscribed => {
-                left = Some(entry.topics.remove(index));
+                removed = Some(entry.topics.remove(index));
                 entry.metadata_hash = None;
                 if entry.topics.len() < entry.topics.capacity() / 4 {
                     entry.topics.shrink_to_fit();
@@ -402,7 +402,7 @@ impl Subscriptions {
         if entry.topics.is_empty() {
             groups.remove(key);
         }
-        if let Some(topic) = left {
+        if let Some(topic) = removed {
             self.unsubscribe(key, topic, mode);
         }
     }

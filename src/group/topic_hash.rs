@@ -369,9 +369,9 @@ impl Racks {
             out.extend_from_slice(self.bytes.get(rack.bytes.clone()).unwrap_or_default());
         }
         let (start, bytes) = (self.combination_bytes.len(), out.get(written..).unwrap_or_default());
-        let has_room = self.combinations.len() < COMBINATIONS_MAX
+        let has_capacity = self.combinations.len() < COMBINATIONS_MAX
             && start + bytes.len() <= COMBINATION_BYTES_MAX;
-        if let Some(key) = key.filter(|_| has_room) {
+        if let Some(key) = key.filter(|_| has_capacity) {
             self.combination_bytes.extend_from_slice(bytes);
             self.combinations.insert(key, start..self.combination_bytes.len());
         }

@@ -117,19 +117,19 @@ impl Subscribers {
         let topics = group.topics.len();
         let mut found: Vec<(u32, Word)> = Vec::with_capacity(topics);
         // Each topic's word for the current chunk of 64 members.
-        let mut open = vec![0_u64; topics];
+        let mut current = vec![0_u64; topics];
         for (index, members) in (0..).zip(group.members.chunks(u64::BITS as usize)) {
             let start = found.len();
             for (bit, member) in members.iter().enumerate() {
                 // New topics are rare. Searching for them keeps calls out of the innermost loop.
                 let mut rest = member.topics.iter().copied();
-                while let Some(topic) = rest.find(|&topic| set_bit(&mut open, topic, bit)) {
+                while let Some(topic) = rest.find(|&topic| set_bit(&mut current, topic, bit)) {
                     check_exists(group.topics, topic)?;
                     found.push((topic, Word { index, bits: 0 }));
                 }
             }
             for (topic, word) in found.iter_mut().skip(start) {
-                word.bits = open.get_mut(*topic as usize).map(mem::take).unwrap_or_default();
+                word.bits = current.get_mut(*topic as usize).map(mem::take).unwrap_or_default();
             }
         }
 

@@ -24,8 +24,8 @@ pub(super) fn assign_homogeneous(group: &GroupSpec<'_>) -> Result<GroupAssignmen
     let mut surplus = Vec::new();
     let mut unfilled = Vec::new();
     for ((index, member), size) in (0..).zip(members).zip(&mut sizes) {
-        let most = share + usize::from(extra > 0);
-        let owned = keep(&mut owners, index, member.owned, most, &mut surplus);
+        let quota = share + usize::from(extra > 0);
+        let owned = keep_owned(&mut owners, index, member.owned, quota, &mut surplus);
         // A member that does not already own an extra partition leaves it to a later member that
         // may own one, unless every remaining member has to take an extra partition.
         if extra > 0 && (owned > share || members.len() - index as usize <= extra) {
@@ -42,38 +42,38 @@ pub(super) fn assign_homogeneous(group: &GroupSpec<'_>) -> Result<GroupAssignmen
 
 /// Lets a member keep the first `quota` partitions that it owns, and returns how many it keeps. The
 /// indexes of its other partitions go to `surplus`.
-fn keep(
+fn keep_owned(
     owners: &mut Owners,
     member: u32,
     owned: &[(u32, &[i32])],
-    most: usize,
+    quota: usize,
     surplus: &mut Vec<usize>,
 ) -> usize {
-    let mut room = most;
+    let mut remaining = quota;
     for &(topic, partitions) in owned {
         let Some((start, owners)) = owners.of_topic(topic) else { continue };
         for &partition in partitions {
             let Some(partition) = claim(owners, partition, member) else { continue };
-            match room {
+            match remaining {
                 0 => surplus.push(start + partition),
-                _ => room -= 1,
+                _ => remaining -= 1,
             }
         }
     }
-    most - room
+    quota - remaining
 }
 
 /// Fills each member in `unfilled` up to its quota: first with the unassigned partitions in order,
 /// then with the surplus of other members.
 fn fill(owners: &mut [u32], unfilled: &[(u32, usize)], surplus: &[usize]) {
-    let room: usize = unfilled.iter().map(|&(_, room)| room).sum();
-    let mut least_loaded = unfilled.iter().flat_map(|&(member, room)| iter::repeat_n(member, room));
+    let needed: usize = unfilled.iter().map(|&(_, count)| count).sum();
+    let mut receivers = unfilled.iter().flat_map(|&(member, count)| iter::repeat_n(member, count));
     // `take` ends the search at the last unassigned partition.
-    let free = owners.iter_mut().filter(|owner| **owner == NO_OWNER).take(room - surplus.len());
-    for (owner, receiver) in free.zip(&mut least_loaded) {
+    let free = owners.iter_mut().filter(|owner| **owner == NO_OWNER).take(needed - surplus.len());
+    for (owner, receiver) in free.zip(&mut receivers) {
         *owner = receiver;
     }
-    for (&index, receiver) in surplus.iter().zip(least_loaded) {
+    for (&index, receiver) in surplus.iter().zip(receivers) {
         if let Some(owner) = owners.get_mut(index) {
             *owner = receiver;
         }
@@ -92,7 +92,7 @@ pub(super) fn assign_heterogeneous(
     let subscribers = Subscribers::new(group)?;
     let mut owners = Owners::new(group.topics, &subscribers.counts);
     let sizes = keep_subscribed(group, &subscribers, &mut owners);
-    let has_free = sizes.iter().sum::<usize>() < owners.len();
+    let has_unassigned = sizes.iter().sum::<usize>() < owners.len();
     let mut balancer = Balancer::new(sizes);
 
     let mut topics = Vec::with_capacity(group.topics.len());
@@ -104,7 +104,7 @@ pub(super) fn assign_heterogeneous(
         }
     }
     sort_by(&mut topics, Topic::compare);
-    if has_free {
+    if has_unassigned {
         for topic in &mut topics {
             balancer.assign_unassigned(topic.subscribers, topic.owners);
         }

@@ -77,7 +77,7 @@ impl ConsumerConfig {
 
     pub(super) fn preferred_index(&self, group: &ConsumerGroup) -> Option<usize> {
         let (mut most, mut preferred) = (0, (!self.assignors.is_empty()).then_some(0));
-        for (name, votes) in group.specific.votes.iter() {
+        for (name, votes) in group.typed.votes.iter() {
             let index = self.assignors.iter().position(|known| known.name == *name);
             if index.is_some() && votes > most {
                 (most, preferred) = (votes, index);

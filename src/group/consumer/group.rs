@@ -205,17 +205,17 @@ impl GroupType for Consumer {
     fn apply(group: &mut ConsumerGroup, record: ConsumerRecord) -> ConsumerRecord {
         match record {
             ConsumerRecord::Epoch(value) => {
-                let had_epoch = mem::replace(&mut group.specific.has_epoch, value.is_some());
+                let had_epoch = mem::replace(&mut group.typed.has_epoch, value.is_some());
                 let former = had_epoch.then(|| (group.epoch(), group.metadata.metadata_hash()));
                 let (epoch, hash) = value.unwrap_or((FIRST_EPOCH, MetadataHash::NONE));
                 group.metadata.load(epoch, hash);
                 ConsumerRecord::Epoch(former)
             }
             ConsumerRecord::PartitionMetadata(is_present) => ConsumerRecord::PartitionMetadata(
-                mem::replace(&mut group.specific.has_legacy_record, is_present),
+                mem::replace(&mut group.typed.has_legacy_record, is_present),
             ),
             ConsumerRecord::Regex(regex, resolution) => {
-                let former = group.specific.resolve(&regex, resolution);
+                let former = group.typed.resolve(&regex, resolution);
                 ConsumerRecord::Regex(regex, former)
             }
         }
@@ -243,10 +243,10 @@ impl GroupType for Consumer {
     }
 
     fn has_no_records(group: &ConsumerGroup) -> bool {
-        !group.specific.has_epoch
-            && !group.specific.has_legacy_record
+        !group.typed.has_epoch
+            && !group.typed.has_legacy_record
             && !group.has_member_records()
-            && group.specific.resolutions.max().is_none()
+            && group.typed.resolutions.max().is_none()
     }
 
     fn is_consistent(group: &ConsumerGroup) -> bool {
@@ -386,30 +386,30 @@ impl Consumer {
 
     /// Updates the topic counts for a member or regex whose topics change from `before` to `now`.
     fn replace_topics(&mut self, before: &[TopicName], now: &[TopicName]) {
-        let mut note = |topic: &TopicName| match &mut self.changed_topics {
+        let mut mark_changed = |topic: &TopicName| match &mut self.changed_topics {
             Some(changed) if changed.len() < CHANGED_TOPICS_MAX => changed.push(topic.clone()),
             changed => *changed = None,
         };
         for topic in now.iter().filter(|&topic| self.topics.add(topic.clone())) {
             self.bytes += topic_bytes(topic);
-            note(topic);
+            mark_changed(topic);
         }
         for topic in before.iter().filter(|topic| self.topics.remove(topic)) {
             self.bytes -= topic_bytes(topic);
-            note(topic);
+            mark_changed(topic);
         }
     }
 }
 
 impl ConsumerGroup {
     pub(in crate::group) const fn classic_members(&self) -> usize {
-        self.specific.classic_members
+        self.typed.classic_members
     }
 
     /// Whether every member of the classic protocol supports a protocol of this name. O(1).
     pub(in crate::group) fn all_support(&self, protocol: &str) -> bool {
         let members = self.classic_members();
-        members == 0 || self.specific.protocols.is_supported_by(protocol, members)
+        members == 0 || self.typed.protocols.is_supported_by(protocol, members)
     }
 
     /// Whether the group has a member of the consumer protocol that has not left temporarily. O(1).
@@ -419,22 +419,22 @@ impl ConsumerGroup {
 
     /// Whether no member owns this partition. O(1).
     pub(in crate::group) fn is_free(&self, partition: TopicIdPartition) -> bool {
-        !self.specific.owners.contains_key(&partition)
+        !self.typed.owners.contains_key(&partition)
     }
 
     /// Whether a member subscribes to this topic, by name or through a resolved regex. O(log
     /// topics).
     pub(in crate::group) fn is_subscribed_to(&self, topic: &str) -> bool {
-        self.specific.topics.count(topic) > 0
+        self.typed.topics.count(topic) > 0
     }
 
     pub(in crate::group) fn regex_entry(&self, regex: &str) -> Option<&RegexEntry> {
-        self.specific.regex_entries.get(regex)
+        self.typed.regex_entries.get(regex)
     }
 
     /// All regexes, sorted by pattern.
     pub(super) fn regex_entries(&self) -> impl Iterator<Item = (&str, &RegexEntry)> {
-        self.specific.regex_entries.iter().map(|(regex, entry)| (&**regex, entry))
+        self.typed.regex_entries.iter().map(|(regex, entry)| (&**regex, entry))
     }
 
     /// Whether a member subscribes to `topic`, by name or through its resolved regex.
@@ -452,18 +452,18 @@ impl ConsumerGroup {
 
     /// The topics that a member's regular expression matches, if it is resolved.
     pub(in crate::group) fn regex_topics(&self, member: &MemberMetadata) -> Option<&[TopicName]> {
-        let entry = self.specific.regex_entries.get(member.regex()?)?;
+        let entry = self.typed.regex_entries.get(member.regex()?)?;
         entry.resolution.as_ref().map(|resolution| &*resolution.topics)
     }
 
     /// A snapshot of the group's regex state, taken before a request for
     /// [`resolve_if_due`](ModernGroupMut::resolve_if_due).
-    pub(super) fn regexes(&self) -> GroupRegexes {
+    pub(super) fn regex_state(&self) -> GroupRegexes {
         GroupRegexes {
-            subscribed: self.specific.subscribed_regexes,
-            resolved: self.specific.resolutions.iter().map(|(_, count)| count as usize).sum(),
+            subscribed: self.typed.subscribed_regexes,
+            resolved: self.typed.resolutions.iter().map(|(_, count)| count as usize).sum(),
             // The earliest resolution, if the regexes were resolved at different times.
-            last_resolution: self.specific.resolutions.iter().next().map(|(&last, _)| last),
+            last_resolution: self.typed.resolutions.iter().next().map(|(&last, _)| last),
             has_new: false,
             is_running: false,
         }
@@ -477,8 +477,8 @@ impl ConsumerGroup {
 
     /// Whether all subscribed regexes are resolved.
     pub(in crate::group) fn regexes_resolved(&self) -> bool {
-        self.specific.subscribed_regexes == 0
-            || self.regexes().resolved >= self.specific.subscribed_regexes
+        self.typed.subscribed_regexes == 0
+            || self.regex_state().resolved >= self.typed.subscribed_regexes
     }
 
     /// The quota usage that is added if a new or existing member gets this metadata.

@@ -77,12 +77,12 @@ impl ConsumerGroupMut<'_> {
             })?;
         self.bump_epoch_if_due(update.bump.or_else(|| is_upgrade_unfinished.then_some("upgrade")))?;
         self.assign(Some(&update))?;
-        let has_other_assignment =
+        let has_new_assignment =
             self.reconcile_member(update.member, update.has_new_subscription, heartbeat.owned)?;
         self.renew_session(update.member);
 
         let member = self.group.member(update.member).ok_or(ConsumerGroupError::NoMember)?;
-        let has_assignment = joins || heartbeat.is_full() || has_other_assignment;
+        let has_assignment = joins || heartbeat.is_full() || has_new_assignment;
         Ok(ConsumerHeartbeatAnswer {
             new_member_id,
             member_epoch: member.assignment().epoch,
@@ -114,7 +114,7 @@ impl ConsumerGroupMut<'_> {
                 (self.group.find(member_id), lacks_target, bump)
             }
         };
-        let mut regexes = self.group.regexes();
+        let mut regexes = self.group.regex_state();
         let before = key.and_then(|key| self.group.member(key)).map(Member::metadata);
         let mut has_new_subscription = false;
         if let Some(metadata) = updated(before) {
@@ -124,28 +124,28 @@ impl ConsumerGroupMut<'_> {
             self.quota().check(self.group.metadata_growth(member_id, &metadata))?;
             let blank = MemberMetadata::blank();
             let before = before.unwrap_or(&blank);
-            let has_other_topics = before.topics != metadata.topics;
+            let has_new_topics = before.topics != metadata.topics;
             let regex_change = (before.regex != metadata.regex)
                 .then(|| [before, &metadata].map(|it| it.regex().map(Box::<str>::from)));
-            has_new_subscription = has_other_topics || regex_change.is_some();
+            has_new_subscription = has_new_topics || regex_change.is_some();
             let assignor = self.context.config.preferred_index(self.group);
             self.write(Change::Metadata(member_id, Some(Box::new(metadata))));
             if assignor != self.context.config.preferred_index(self.group) {
                 bump = Some("assignor changed");
             }
-            let mut has_other_matches = false;
+            let mut has_new_matches = false;
             if let Some([former, regex]) = regex_change {
-                (regexes.has_new, has_other_matches) =
+                (regexes.has_new, has_new_matches) =
                     self.change_regex(former.as_deref(), regex.as_deref(), compiles)?;
             }
-            if has_other_topics || has_other_matches {
+            if has_new_topics || has_new_matches {
                 bump = Some(if key.is_some() { "subscription changed" } else { "member joined" });
             }
             self.sync_subscription();
         }
         let member = key.or_else(|| self.group.find(member_id));
         let member = member.ok_or(ConsumerGroupError::NoMember)?;
-        if self.group.specific.subscribed_regexes > 0
+        if self.group.typed.subscribed_regexes > 0
             && self.resolve_if_due(request, regexes)
             && self.group.has_stale_target(self.image, true)
         {
@@ -167,8 +167,8 @@ impl ConsumerGroupMut<'_> {
             return Ok(());
         }
         self.bump_epoch(reason)?;
-        self.group.metadata.refreshed(self.now);
-        if self.group.specific.has_legacy_record {
+        self.group.metadata.mark_refreshed(self.now);
+        if self.group.typed.has_legacy_record {
             self.write(Change::Group(ConsumerRecord::PartitionMetadata(false)));
         }
         Ok(())
@@ -216,7 +216,7 @@ impl ConsumerGroupMut<'_> {
         let Some(next) = next.map_err(|_| ConsumerGroupError::UnknownState)? else {
             return Ok(false);
         };
-        let has_other_assignment = before.assigned != next.assigned;
+        let has_new_assignment = before.assigned != next.assigned;
         // Deviation: unsubscribing from topics during a revocation does not restart the rebalance
         // timeout. In Kafka the member can keep partitions forever that way.
         let is_same_revocation = before.state == MemberState::Unrevoked
@@ -226,7 +226,7 @@ impl ConsumerGroupMut<'_> {
         debug!(group = self.id, member = &*id, next.epoch, state = ?next.state, "member reconciled");
         self.write(Change::Assignment(&id, Some(next)));
         self.sync_revocation_timer(key, !is_same_revocation);
-        Ok(has_other_assignment)
+        Ok(has_new_assignment)
     }
 
     /// Splits `members` into chunks whose removal fits into one batch each.
@@ -239,9 +239,9 @@ impl ConsumerGroupMut<'_> {
         let (mut parts, mut rest, mut taken, mut size) = (Vec::new(), members, 0, epochs);
         for &key in members {
             let tombstones = self.group.member(key).map_or_else(RecordsSize::default, |member| {
-                let own = record(member.id().len());
+                let tombstone = record(member.id().len());
                 let regex = member.metadata().regex().map(|regex| record(regex.len()));
-                own.plus(own).plus(own).plus(regex.unwrap_or_default())
+                tombstone.plus(tombstone).plus(tombstone).plus(regex.unwrap_or_default())
             });
             if taken > 0 && !self.journal.fits_batch(size.plus(tombstones)) {
                 let (part, later) = rest.split_at(taken);
@@ -292,7 +292,7 @@ impl ConsumerGroupMut<'_> {
         let input = AssignorInput::new(group, self.image);
         let partitions = input.topics.iter().filter_map(|topic| topic.partitions);
         let partitions = partitions.fold(0_usize, |sum, count| sum.saturating_add(count as usize));
-        let added = partitions.saturating_sub(group.specific.peak_partitions);
+        let added = partitions.saturating_sub(group.typed.peak_partitions);
         let is_new = update.is_some_and(|it| it.is_new);
         if let Err(limit) = self.check_growth(added.saturating_mul(PARTITION_BYTES), is_new) {
             if update.is_some_and(|it| it.is_new || it.has_new_subscription) {
@@ -337,7 +337,7 @@ impl ConsumerGroup {
             (has_failed || self.regex_topics(member.metadata()).is_some())
                 && topics.any(|topic| !self.member_subscribes_to(member.metadata(), topic.name()))
         };
-        self.specific.subscribed_regexes > 0
+        self.typed.subscribed_regexes > 0
             && !self.needs_target()
             && self.members().any(|(_, member)| is_stale(member))
     }
@@ -373,8 +373,8 @@ impl MemberMetadata {
         if is_same {
             return None;
         }
-        let string = |sent: Option<&str>, known: &Option<Box<str>>| {
-            sent.map(Box::from).or_else(|| known.clone())
+        let string = |sent: Option<&str>, stored: &Option<Box<str>>| {
+            sent.map(Box::from).or_else(|| stored.clone())
         };
         Some(Self {
             instance_id: string(instance_id, &self.instance_id),
@@ -394,23 +394,23 @@ impl MemberMetadata {
 }
 
 /// Whether the request's value is non-null and differs from the member's.
-fn differs(known: Option<&str>, sent: Option<&str>) -> bool {
-    sent.is_some_and(|sent| Some(sent) != known)
+fn differs(stored: Option<&str>, sent: Option<&str>) -> bool {
+    sent.is_some_and(|sent| Some(sent) != stored)
 }
 
 /// Whether the topics in `sent` differ from the sorted topics in `stored`. `sent` may be unsorted
 /// and have duplicates. Allocates only for more than 16,384 topics that are out of order.
-fn topics_differ(known: &[TopicName], sent: &[&str]) -> bool {
-    if known.iter().map(TopicName::as_str).eq(sent.iter().copied()) {
+fn topics_differ(stored: &[TopicName], sent: &[&str]) -> bool {
+    if stored.iter().map(TopicName::as_str).eq(sent.iter().copied()) {
         return false;
     }
-    let (mut few, mut many) = ([false; 16_384], Vec::new());
-    let is_sent = few.get_mut(..known.len()).unwrap_or_else(|| {
-        many.resize(known.len(), false);
-        &mut many
+    let (mut on_stack, mut on_heap) = ([false; 16_384], Vec::new());
+    let is_sent = on_stack.get_mut(..stored.len()).unwrap_or_else(|| {
+        on_heap.resize(stored.len(), false);
+        &mut on_heap
     });
     for name in sent {
-        let index = known.binary_search_by(|known| compare_names(known, name));
+        let index = stored.binary_search_by(|stored| compare_names(stored, name));
         let Some(is_sent) = index.ok().and_then(|index| is_sent.get_mut(index)) else {
             return true;
         };
@@ -447,7 +447,7 @@ struct AssignorInput<'g> {
 impl<'g> AssignorInput<'g> {
     fn new(group: &'g ConsumerGroup, image: &'g dyn MetadataImage) -> Self {
         let existing: Vec<_> =
-            group.specific.topics().filter_map(|it| image.topic_by_name(it)).collect();
+            group.typed.topics().filter_map(|it| image.topic_by_name(it)).collect();
         let spec = |topic: &TopicView<'_>| TopicSpec {
             id: topic.id(),
             partitions: u32::try_from(topic.partition_count()).ok(),
@@ -481,13 +481,13 @@ impl<'g> AssignorInput<'g> {
             members().flat_map(ConsumerMember::target).map(|it| it.partition).collect();
         let (mut rest, mut owned) = (&*indexes, Vec::new());
         // Members with equal subscriptions share a list of topics.
-        let (mut lists, mut known, mut parts) = (Vec::new(), BTreeMap::new(), Vec::new());
+        let (mut lists, mut by_key, mut parts) = (Vec::new(), BTreeMap::new(), Vec::new());
         let (mut before, mut list, mut subscriptions) = (None, 0, Subscriptions::Same);
         for member in members() {
             let (names, regex) = (&member.metadata().topics, member.metadata().regex());
             // Most members have the same subscription as the previous member: skip the lookup.
             if before.replace((names, regex)) != Some((names, regex)) {
-                list = *known.entry((&**names, regex)).or_insert_with(|| {
+                list = *by_key.entry((&**names, regex)).or_insert_with(|| {
                     lists.push(self.subscription(member.metadata()));
                     lists.len() - 1
                 });

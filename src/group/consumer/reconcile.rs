@@ -68,7 +68,7 @@ pub fn reconcile(
     subscribes_to: impl Fn(TopicId) -> bool,
     is_free: impl Fn(TopicIdPartition) -> bool,
 ) -> Result<Option<CurrentAssignment>, UnknownMemberState> {
-    let stays = match member.state {
+    let cannot_advance = match member.state {
         MemberState::Stable => member.epoch == target.epoch,
         MemberState::Unrevoked => may_still_own(target.owned, &member.pending),
         MemberState::Unknown if target.owned.is_none_or(|owned| !owned.is_empty()) => {
@@ -76,7 +76,7 @@ pub fn reconcile(
         }
         MemberState::Unreleased | MemberState::Unknown => false,
     };
-    let next = match (stays, target.has_new_subscription) {
+    let next = match (cannot_advance, target.has_new_subscription) {
         (true, false) => None,
         (true, true) => revoke_unsubscribed(member, target, subscribes_to),
         (false, _) => Some(advance(member, target, subscribes_to, is_free)),
@@ -116,7 +116,7 @@ fn advance(
             pending: revoked.into(),
         };
     }
-    let waits = partitions_with(&[Transition::Unreleased]).next().is_some();
+    let has_unreleased = partitions_with(&[Transition::Unreleased]).next().is_some();
     let assigned = if revoked.is_empty() && partitions_with(&[Transition::Gained]).next().is_none()
     {
         member.assigned.clone()
@@ -124,7 +124,7 @@ fn advance(
         partitions_with(&[Transition::Kept, Transition::Gained]).collect()
     };
     CurrentAssignment {
-        state: if waits { MemberState::Unreleased } else { MemberState::Stable },
+        state: if has_unreleased { MemberState::Unreleased } else { MemberState::Stable },
         epoch: target.epoch,
         former_epoch: member.epoch,
         assigned,
@@ -140,9 +140,9 @@ fn transitions<'a>(
     is_free: &'a impl Fn(TopicIdPartition) -> bool,
 ) -> impl Iterator<Item = (OwnedPartition, Transition)> + 'a {
     let topics = target.partitions.chunk_by(|one, next| one.topic_id == next.topic_id);
-    let read =
+    let subscribed =
         topics.filter(|topic| topic.first().is_some_and(|first| subscribes_to(first.topic_id)));
-    let mut wanted = read.flatten().copied().peekable();
+    let mut wanted = subscribed.flatten().copied().peekable();
     let mut assigned = member.assigned.iter().copied().peekable();
     let epoch = target.epoch;
     iter::from_fn(move || {
@@ -169,11 +169,11 @@ fn revoke_unsubscribed(
 ) -> Option<CurrentAssignment> {
     let topics =
         || member.assigned.chunk_by(|one, next| one.partition.topic_id == next.partition.topic_id);
-    let is_read = |topic: &&[OwnedPartition]| {
+    let is_kept = |topic: &&[OwnedPartition]| {
         topic.first().is_some_and(|first| subscribes_to(first.partition.topic_id))
     };
     let mut pending: Vec<OwnedPartition> =
-        topics().filter(|topic| !is_read(topic)).flatten().copied().collect();
+        topics().filter(|topic| !is_kept(topic)).flatten().copied().collect();
     // A member that subscribes to nothing gets a new assignment even if it owns nothing.
     if pending.is_empty() && (target.is_subscribed || !member.pending.is_empty()) {
         return None;
@@ -190,7 +190,7 @@ fn revoke_unsubscribed(
         state,
         epoch: member.epoch,
         former_epoch: member.epoch,
-        assigned: topics().filter(is_read).flatten().copied().collect(),
+        assigned: topics().filter(is_kept).flatten().copied().collect(),
         pending,
     })
 }
@@ -256,7 +256,7 @@ impl AssignmentRecord for CurrentAssignment {
         self.epoch
     }
 
-    fn former_epoch(&self) -> i32 {
+    fn previous_epoch(&self) -> i32 {
         self.former_epoch
     }
 

@@ -69,20 +69,20 @@ impl<'a> Change<'a, Consumer> {
             }
             GroupRecord::ConsumerGroupTargetAssignmentMember { member_id, value, .. } => {
                 let target = |value: &ConsumerGroupTargetAssignmentMemberValue<'_>| {
-                    let owned = partitions(&value.partitions, 0);
+                    let owned = decode(&value.partitions, 0);
                     owned.iter().map(|owned| owned.partition).collect()
                 };
                 Self::Target(id(member_id)?, value.as_ref().map(target))
             }
             GroupRecord::ConsumerGroupCurrentMemberAssignment { member_id, value, .. } => {
                 let assignment = |value: &ConsumerGroupCurrentMemberAssignmentValue<'_>| {
-                    let since = value.epoch.max(0);
+                    let fallback = value.epoch.max(0);
                     CurrentAssignment {
                         state: MemberState::from_number(value.state),
                         epoch: value.epoch,
                         former_epoch: value.former_epoch,
-                        assigned: partitions(&value.assigned, since),
-                        pending: partitions(&value.revoking, since),
+                        assigned: decode(&value.assigned, fallback),
+                        pending: decode(&value.revoking, fallback),
                     }
                 };
                 Self::Assignment(id(member_id)?, value.as_ref().map(assignment))
@@ -247,14 +247,14 @@ pub(in crate::group) fn sorted_topics(
 
 /// Decodes a record's partitions, and sorts them. `fallback` is their assignment epoch if the
 /// record has none.
-fn partitions(topics: &List<'_, AssignedPartitions<'_>>, since: i32) -> SharedList<OwnedPartition> {
+fn decode(topics: &List<'_, AssignedPartitions<'_>>, fallback: i32) -> SharedList<OwnedPartition> {
     let mut owned: Vec<OwnedPartition> = Vec::new();
     for topic in topics {
         let has_epochs = topic.epochs.len() == topic.partitions.len();
         let mut epochs = topic.epochs.iter().filter(|_| has_epochs);
         owned.extend(topic.partitions.iter().map(|partition| OwnedPartition {
             partition: TopicIdPartition::new(topic.topic_id, partition),
-            epoch: epochs.next().unwrap_or(since),
+            epoch: epochs.next().unwrap_or(fallback),
         }));
     }
     owned.sort_unstable();

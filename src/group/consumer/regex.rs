@@ -78,7 +78,7 @@ impl ConsumerGroupMut<'_> {
     /// Asks the host to resolve all regexes of the group, if a refresh is due. Returns whether this
     /// retries a failed resolution.
     pub(super) fn resolve_if_due(&mut self, request: RequestId, before: GroupRegexes) -> bool {
-        let subscribed = self.group.specific.subscribed_regexes;
+        let subscribed = self.group.typed.subscribed_regexes;
         if !self.backoff.may_resolve(self.now) {
             return false;
         }
@@ -150,26 +150,26 @@ impl ConsumerGroupMut<'_> {
             // The write will be split. Bump the epoch first, in case only the first batches commit.
             self.refresh_after_resolution(true)?;
         }
-        let mut has_other_topics = false;
+        let mut has_new_topics = false;
         for (regex, resolution, is_changed) in resolutions {
             // Check again: the previous resolutions may have used up the quota.
             if self.admit_resolution(regex, &resolution) {
-                has_other_topics |= is_changed;
+                has_new_topics |= is_changed;
                 self.write(Change::Group(ConsumerRecord::Regex(regex.into(), Some(resolution))));
                 self.journal.split_point();
             }
         }
-        self.refresh_after_resolution(has_other_topics)
+        self.refresh_after_resolution(has_new_topics)
     }
 
     /// Bumps the group epoch if a regex resolution requires it. The metadata refresh deadline is
     /// reset only if the epoch is bumped.
     fn refresh_after_resolution(
         &mut self,
-        has_other_topics: bool,
+        has_new_topics: bool,
     ) -> Result<(), ConsumerGroupError> {
-        if self.bump_epoch(has_other_topics.then_some("regex matches other topics"))? {
-            self.group.metadata.refreshed(self.now);
+        if self.bump_epoch(has_new_topics.then_some("regex matches other topics"))? {
+            self.group.metadata.mark_refreshed(self.now);
         }
         Ok(())
     }

@@ -170,7 +170,7 @@ pub(in crate::group) struct ModernGroup<K: GroupType> {
     /// The group epoch and metadata hash, set by a [record](GroupType::Record) of the group type.
     pub(in crate::group) metadata: GroupMetadata,
     /// The state of the group type: of a consumer group or of a streams group.
-    pub(in crate::group) specific: K,
+    pub(in crate::group) typed: K,
     /// When the last member left, or when the group was loaded empty. Not persisted.
     pub(in crate::group) empty_since: Option<Timestamp>,
     assignment_epoch: i32,
@@ -195,7 +195,7 @@ impl<K: GroupType> HeapSize for ModernGroup<K> {
             + heap::array::<MemberKey>(self.order.capacity())
             + heap::tree::<(Box<str>, MemberKey)>(0)
             + self.member_bytes
-            + self.specific.heap_size()
+            + self.typed.heap_size()
     }
 }
 
@@ -203,7 +203,7 @@ impl<K: GroupType> ModernGroup<K> {
     pub(in crate::group) fn new(hash_seed: u64) -> Self {
         Self {
             metadata: GroupMetadata::new(FIRST_EPOCH, MetadataHash::NONE),
-            specific: K::new(hash_seed),
+            typed: K::new(hash_seed),
             empty_since: None,
             assignment_epoch: FIRST_EPOCH,
             assignment_time: Timestamp::default(),
@@ -334,9 +334,9 @@ impl<K: GroupType> ModernGroup<K> {
             Change::Assignment(id, assignment) => self.change_member(id, |member| {
                 let before = member.assignment().epoch();
                 MemberField::Assignment(assignment.map(|assignment| {
-                    let has_moved = assignment.epoch() != before;
+                    let is_new_epoch = assignment.epoch() != before;
                     let earlier_epoch =
-                        if has_moved { Some(before) } else { member.earlier_epoch() };
+                        if is_new_epoch { Some(before) } else { member.earlier_epoch() };
                     AssignmentState { assignment, earlier_epoch }
                 }))
             }),
@@ -416,18 +416,18 @@ impl<K: GroupType> ModernGroup<K> {
                 if let Some(id) = instance_id.filter(|&id| self.instances.get(id) != Some(&key)) {
                     self.instances.insert(id.into(), key);
                 }
-                self.specific.metadata_changed(member, &former);
+                self.typed.metadata_changed(member, &former);
                 MemberField::Metadata(had_metadata.then(|| Box::new(former)))
             }
             MemberField::Target(target) => {
                 let former = mem::replace(&mut member.target, target);
-                self.specific.target_changed(member, former.as_ref());
+                self.typed.target_changed(member, former.as_ref());
                 MemberField::Target(former)
             }
             MemberField::Assignment(current) => {
                 let former = mem::replace(&mut member.current, current);
                 let assignment = AssignmentState::or_blank(former.as_ref());
-                self.specific.assignment_changed(member, assignment);
+                self.typed.assignment_changed(member, assignment);
                 MemberField::Assignment(former)
             }
         };

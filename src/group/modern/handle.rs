@@ -98,7 +98,7 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
 
     /// Registers the group's current topics in `Subscriptions`, which routes metadata changes.
     pub(in crate::group) fn sync_subscription(&mut self) {
-        self.group.specific.sync_subscription(self.id, self.subscriptions, UnusedHash::Dropped);
+        self.group.typed.sync_subscription(self.id, self.subscriptions, UnusedHash::Dropped);
     }
 
     /// The hash of the topics that the group subscribes to now.

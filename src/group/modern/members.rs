@@ -180,15 +180,15 @@ impl<K: GroupType> ModernGroup<K> {
         &self,
         key: MemberKey,
         received: i32,
-        fits: impl FnOnce(&K::Assignment) -> bool,
+        owns_only_assigned: impl FnOnce(&K::Assignment) -> bool,
     ) -> Result<(), ModernError> {
         let member = self.member(key).ok_or(ModernError::UnknownMember)?;
         let (assignment, current) = (member.assignment(), member.assignment().epoch());
-        let is_former =
-            received == assignment.former_epoch() || Some(received) == member.earlier_epoch();
+        let is_previous =
+            received == assignment.previous_epoch() || Some(received) == member.earlier_epoch();
         if received == JOIN_EPOCH
             || received == current
-            || received < current && is_former && fits(assignment)
+            || received < current && is_previous && owns_only_assigned(assignment)
         {
             return Ok(());
         }

@@ -116,7 +116,7 @@ pub(super) trait AssignmentRecord: Clone + fmt::Debug + HeapSize + 'static {
 
     fn epoch(&self) -> i32;
 
-    fn former_epoch(&self) -> i32;
+    fn previous_epoch(&self) -> i32;
 
     /// The assignment that a rejoining static member inherits: this assignment, at member epoch 0.
     fn for_replacement(&self) -> Self;

@@ -88,8 +88,8 @@ impl<K: GroupType> ModernGroup<K> {
                     continue;
                 }
                 UndoEntry::Member(member, field) if key == Some(*member) => field,
-                UndoEntry::MemberRemoved(gone, member, field) if member.id() == id => {
-                    key = Some(*gone);
+                UndoEntry::MemberRemoved(removed, member, field) if member.id() == id => {
+                    key = Some(*removed);
                     field
                 }
                 _ => continue,

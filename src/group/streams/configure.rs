@@ -325,15 +325,15 @@ impl<'t> Planner<'t> {
         for group in groups {
             let (internal, sources): (Vec<_>, Vec<_>) =
                 group.into_iter().partition(|topic| repartitions.contains(topic));
-            let own_fixed: Vec<_> =
+            let group_fixed: Vec<_> =
                 internal.iter().copied().filter(|topic| fixed.contains(topic)).collect();
-            let decided = match self.common_count(&sources)?.or(all_fixed) {
+            let required = match self.common_count(&sources)?.or(all_fixed) {
                 Some(count) => Some(count),
-                None => self.common_count(&own_fixed)?,
+                None => self.common_count(&group_fixed)?,
             };
             let largest = || internal.iter().filter_map(|topic| self.count(topic)).max();
-            let Some(count) = decided.or_else(largest) else { continue };
-            for topic in own_fixed {
+            let Some(count) = required.or_else(largest) else { continue };
+            for topic in group_fixed {
                 if let Some(own) = self.count(topic).filter(|&own| own != count) {
                     return Err(incorrectly_partitioned(format!(
                         "Number of partitions [{own}] of repartition topic [{topic}] doesn't match \

@@ -133,7 +133,7 @@ impl StreamsGroup {
     }
 
     fn subtopologies(&self) -> Vec<Subtopology> {
-        let configuration = self.specific.soft.configuration.as_ref();
+        let configuration = self.typed.soft.configuration.as_ref();
         let configured = configuration.and_then(|it| it.topology.as_ref().ok());
         let counts =
             configured.filter(|it| it.is_ready()).map_or(&[][..], |it| &it.internal_topics);
@@ -155,7 +155,7 @@ impl StreamsGroup {
             topics
         };
         let subtopologies =
-            self.specific.topology.iter().flat_map(|topology| by_id(&topology.value));
+            self.typed.topology.iter().flat_map(|topology| by_id(&topology.value));
         let described = subtopologies.map(|subtopology| Subtopology {
             id: subtopology.id.clone(),
             source_topics: names(&subtopology.source_topics),
@@ -169,7 +169,7 @@ impl StreamsGroup {
 
     fn describe_member(&self, member: &Member<Streams>) -> StreamsMemberDescription {
         let metadata = member.metadata().clone();
-        let offsets = self.specific.soft.task_offsets(member.id()).cloned().unwrap_or_default();
+        let offsets = self.typed.soft.task_offsets(member.id()).cloned().unwrap_or_default();
         StreamsMemberDescription {
             member_id: member.id().into(),
             epoch: member.assignment().epoch,
@@ -218,7 +218,7 @@ impl InspectedStreamsGroup {
             session: member.timers.get(TimeoutKind::Session).map(Timer::at),
             rebalance: member.timers.get(TimeoutKind::Rebalance).map(Timer::at),
         });
-        let delay = group.specific.initial_delay.as_ref().map(Timer::at);
+        let delay = group.typed.initial_delay.as_ref().map(Timer::at);
         Self { description: group.describe(config), delay, members: members.collect() }
     }
 }

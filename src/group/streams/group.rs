@@ -124,7 +124,7 @@ pub(in crate::group) struct Streams {
     pub(super) record: Option<Box<StreamsGroupMetadataValue>>,
     pub(super) topology: Option<Arc<Topology>>,
     /// Whether `Subscriptions` has the topics of `topology`.
-    is_subscribed: bool,
+    is_synced: bool,
     /// The tasks that members hold, assigned or pending revocation.
     ///
     /// Deviation: this index is derived from the members, so it stays correct after a rollback or
@@ -248,11 +248,11 @@ impl GroupType for Streams {
                         (it.epoch, MetadataHash::from_i64(it.metadata_hash))
                     });
                 group.metadata.load(epoch, hash);
-                GroupRecord::Metadata(mem::replace(&mut group.specific.record, value))
+                GroupRecord::Metadata(mem::replace(&mut group.typed.record, value))
             }
             GroupRecord::Topology(topology) => {
-                (group.specific.is_subscribed, group.specific.soft.configuration) = (false, None);
-                GroupRecord::Topology(mem::replace(&mut group.specific.topology, topology))
+                (group.typed.is_synced, group.typed.soft.configuration) = (false, None);
+                GroupRecord::Topology(mem::replace(&mut group.typed.topology, topology))
             }
         }
     }
@@ -267,7 +267,7 @@ impl GroupType for Streams {
 
     fn state(group: &StreamsGroup) -> StateSummary {
         let (record, topology) =
-            (group.specific.record.as_deref(), group.specific.topology.as_deref());
+            (group.typed.record.as_deref(), group.typed.topology.as_deref());
         let current = topology.map(|topology| topology.value.epoch);
         let state = if group.is_empty() {
             StreamsGroupState::Empty
@@ -289,19 +289,19 @@ impl GroupType for Streams {
     }
 
     fn has_no_records(group: &StreamsGroup) -> bool {
-        group.specific.record.is_none()
-            && group.specific.topology.is_none()
+        group.typed.record.is_none()
+            && group.typed.topology.is_none()
             && !group.has_member_records()
     }
 
     fn is_consistent(group: &StreamsGroup) -> bool {
         let members = || group.members().map(|(_, member)| member);
         let is_held = |(role, task): (_, &Task)| {
-            group.specific.holders.count(&(task.clone(), role, None)) > 0
+            group.typed.holders.count(&(task.clone(), role, None)) > 0
         };
         // A target without a member counts too.
         members().filter(|it| it.assignment().assigned.tasks != *it.target()).count()
-            <= group.specific.misaligned
+            <= group.typed.misaligned
             && members().all(|it| it.assignment().assigned.tasks.iter().take(32).all(is_held))
     }
 
@@ -310,7 +310,7 @@ impl GroupType for Streams {
     }
 
     fn sync_subscription(&mut self, id: &str, subscriptions: &mut Subscriptions, mode: UnusedHash) {
-        if !mem::replace(&mut self.is_subscribed, true) {
+        if !mem::replace(&mut self.is_synced, true) {
             subscriptions.replace(id, self.topics(), mode);
         }
     }
@@ -355,7 +355,7 @@ impl StreamsGroup {
     /// Whether the group has members, and the topic is an input of its topology. O(log topics).
     pub(in crate::group) fn is_subscribed_to(&self, topic: &str) -> bool {
         !self.is_empty()
-            && self.specific.topology.as_ref().is_some_and(|it| it.reader(topic).is_some())
+            && self.typed.topology.as_ref().is_some_and(|it| it.reader(topic).is_some())
     }
 
     /// Returns the assignment epoch of the member's active task that reads a partition. O(log
@@ -366,7 +366,7 @@ impl StreamsGroup {
         topic: &str,
         partition: i32,
     ) -> Option<i32> {
-        let subtopology = self.specific.topology.as_ref()?.reader(topic)?;
+        let subtopology = self.typed.topology.as_ref()?.reader(topic)?;
         let assigned = member.assigned.epoch_of(subtopology, partition);
         assigned.or_else(|| member.pending.epoch_of(subtopology, partition))
     }
@@ -411,7 +411,7 @@ impl StreamsGroupMut<'_> {
     /// Returns the endpoint list, with an entry for each member that has an endpoint. O(1), and
     /// O(members and their partitions) after a change.
     pub(super) fn endpoints(&mut self) -> SharedList<EndpointPartitions> {
-        if let Some((list, _)) = &self.group.specific.soft.endpoints.list {
+        if let Some((list, _)) = &self.group.typed.soft.endpoints.list {
             return list.clone();
         }
         let entries = self.group.members().filter_map(|(_, member)| {
@@ -428,7 +428,7 @@ impl StreamsGroupMut<'_> {
             heap::array::<(TopicName, Vec<i32>)>(4) + heap::array::<i32>(partitions.capacity())
         });
         let bytes = heap::array::<EndpointPartitions>(list.len()) + topics.sum::<usize>();
-        self.group.specific.soft.endpoints.list = Some((list.clone(), bytes));
+        self.group.typed.soft.endpoints.list = Some((list.clone(), bytes));
         list
     }
 
@@ -439,7 +439,7 @@ impl StreamsGroupMut<'_> {
     fn input_partitions(&self, lists: &[&[Task]]) -> Vec<(TopicName, Vec<i32>)> {
         let mut topics = BTreeMap::<&TopicName, Vec<i32>>::new();
         for (subtopology, tasks) in lists.iter().flat_map(|tasks| Task::by_subtopology(tasks)) {
-            for topic in self.group.specific.topology.iter().flat_map(|it| it.inputs(subtopology)) {
+            for topic in self.group.typed.topology.iter().flat_map(|it| it.inputs(subtopology)) {
                 let count = self.image.topic_by_name(topic).map_or(0, TopicView::partition_count);
                 let partitions =
                     tasks.iter().map(|task| task.partition).take_while(|&it| it < count);

@@ -26,7 +26,7 @@ use crate::group_record::{StreamsGroupMetadataValue, StreamsTopology};
 use crate::metadata::TopicView;
 
 /// The first request version that supports [`StatusCode::MissingClientTags`].
-const MISSING_CLIENT_TAGS: i16 = 1;
+const MISSING_CLIENT_TAGS_VERSION: i16 = 1;
 
 /// The effect of a heartbeat on its member's assignment.
 #[derive(Clone, Copy)]
@@ -60,11 +60,11 @@ impl StreamsGroupMut<'_> {
             check_report(report, configured)?;
         }
         let offsets = self.updated_task_offsets(request)?;
-        let replaced = offsets.map(|it| self.group.specific.soft.set_task_offsets(id, Some(it)));
+        let replaced = offsets.map(|it| self.group.typed.soft.set_task_offsets(id, Some(it)));
         let outcome =
             self.rebalance(update, state, configured, configuration.metadata_hash, report);
         if let Some(offsets) = replaced.filter(|_| outcome.is_err()) {
-            self.group.specific.soft.set_task_offsets(id, offsets);
+            self.group.typed.soft.set_task_offsets(id, offsets);
         }
         self.respond(request, update, outcome?, configured)
     }
@@ -73,7 +73,7 @@ impl StreamsGroupMut<'_> {
     /// except timers. So that heartbeat cannot shut the application down. If no other heartbeat
     /// follows, no tasks are assigned when the initial rebalance delay ends.
     pub(in crate::group) fn reset_soft_state(&mut self) {
-        self.group.specific.soft = SoftState::default();
+        self.group.typed.soft = SoftState::default();
     }
 
     /// Stores the topology of a member that joins, or compares it with the group's.
@@ -86,7 +86,7 @@ impl StreamsGroupMut<'_> {
         if topology.epoch < 0 {
             return Err(TopologyError::Malformed("a negative epoch").into());
         }
-        if let Some(stored) = &self.group.specific.topology {
+        if let Some(stored) = &self.group.typed.topology {
             let is_accepted = topology.epoch < stored.value.epoch || stored.is_same(topology);
             return if is_accepted { Ok(()) } else { Err(StreamsGroupError::TopologyUpdate) };
         }
@@ -102,19 +102,19 @@ impl StreamsGroupMut<'_> {
     /// Returns the configured topology for the current metadata image. O(1), unless a required
     /// topic has changed.
     fn configuration(&mut self) -> Result<Arc<Configuration>, StreamsGroupError> {
-        let cached = self.group.specific.soft.configuration.as_ref();
+        let cached = self.group.typed.soft.configuration.as_ref();
         if let Some(cached) = cached.filter(|_| !self.group.metadata.has_expired(self.now)) {
             return Ok(Arc::clone(cached));
         }
-        let topology = self.group.specific.topology.as_ref().ok_or(StreamsGroupError::Failed)?;
+        let topology = self.group.typed.topology.as_ref().ok_or(StreamsGroupError::Failed)?;
         let partitions =
             |topic: &str| self.image.topic_by_name(topic).map(TopicView::partition_count);
         let topology = configure(&topology.value, partitions);
         let configuration =
             Arc::new(Configuration { topology, metadata_hash: self.metadata_hash() });
-        self.group.metadata.refreshed(self.now);
-        self.group.specific.soft.endpoints.invalidate();
-        self.group.specific.soft.configuration = Some(Arc::clone(&configuration));
+        self.group.metadata.mark_refreshed(self.now);
+        self.group.typed.soft.endpoints.invalidate();
+        self.group.typed.soft.configuration = Some(Arc::clone(&configuration));
         Ok(configuration)
     }
 
@@ -128,10 +128,10 @@ impl StreamsGroupMut<'_> {
         hash: MetadataHash,
         report: Option<TaskReport<'_>>,
     ) -> Result<Outcome, StreamsGroupError> {
-        let (specific, config) = (&self.group.specific, self.context);
-        let topology = specific.topology.as_ref().filter(|_| configured.is_ready());
+        let (typed, config) = (&self.group.typed, self.context);
+        let topology = typed.topology.as_ref().filter(|_| configured.is_ready());
         let validated = topology.map_or(-1, |topology| topology.value.epoch);
-        let record = specific.record.as_deref();
+        let record = typed.record.as_deref();
         let configs = record.and_then(|record| record.last_assignment_configs.as_ref());
         let bump = if update.bump.is_some() {
             update.bump
@@ -149,7 +149,7 @@ impl StreamsGroupMut<'_> {
             && self
                 .group
                 .member(update.member)
-                .is_some_and(|member| specific.is_misaligned(member));
+                .is_some_and(|member| typed.is_misaligned(member));
         if let Some(reason) = bump.or_else(|| realigns.then_some("member differs from its target"))
         {
             self.bump_epoch(reason, |record| {
@@ -185,12 +185,12 @@ impl StreamsGroupMut<'_> {
     fn write_metadata(&mut self, change: impl FnOnce(&mut StreamsGroupMetadataValue)) {
         let new =
             || StreamsGroupMetadataValue::new(self.group.epoch(), MetadataHash::NONE.as_i64());
-        let mut record = self.group.specific.record.clone().unwrap_or_else(|| Box::new(new()));
+        let mut record = self.group.typed.record.clone().unwrap_or_else(|| Box::new(new()));
         record.last_assignment_configs.get_or_insert_default();
         change(&mut record);
         self.write(Change::Group(GroupRecord::Metadata(Some(record))));
         if self.group.is_empty() {
-            self.group.specific.soft.shutdown = None;
+            self.group.typed.soft.shutdown = None;
         }
     }
 
@@ -210,14 +210,14 @@ impl StreamsGroupMut<'_> {
         key: MemberKey,
         owned: Option<TaskReport<'_>>,
     ) -> Result<bool, StreamsGroupError> {
-        let (group, nothing) = (&*self.group, Tasks::EMPTY);
+        let (group, empty) = (&*self.group, Tasks::EMPTY);
         let member = group.member(key).ok_or(StreamsGroupError::UnknownMember)?;
-        let tasks = if group.specific.initial_delay.is_some() { &nothing } else { member.target() };
+        let tasks = if group.typed.initial_delay.is_some() { &empty } else { member.target() };
         let target = TaskTarget { epoch: group.assignment_epoch(), tasks, owned };
         let process = LazyCell::new(|| Arc::from(&*member.metadata().process_id));
         let before = member.assignment();
         let next =
-            reconcile(before, &target, |role, task| group.specific.holder(role, task, &process));
+            reconcile(before, &target, |role, task| group.typed.holder(role, task, &process));
         let Some(next) = next.map_err(|_| StreamsGroupError::UnknownState)? else {
             return Ok(false);
         };
@@ -261,9 +261,9 @@ impl StreamsGroupMut<'_> {
             ..StreamsHeartbeatResponse::default()
         };
         if update.has_new_endpoint || outcome.has_new_tasks && metadata.user_endpoint.is_some() {
-            self.group.specific.soft.endpoints.bump_epoch();
+            self.group.typed.soft.endpoints.bump_epoch();
         }
-        response.endpoint_epoch = self.group.specific.soft.endpoints.epoch;
+        response.endpoint_epoch = self.group.typed.soft.endpoints.epoch;
         if response.endpoint_epoch != request.endpoint_epoch {
             response.endpoints = Some(self.endpoints());
         }
@@ -280,15 +280,15 @@ impl StreamsGroupMut<'_> {
     ) -> Vec<Status> {
         let mut status = Vec::new();
         let mut add = |code, detail: String| status.push(Status { code, detail });
-        let (specific, epoch) = (&self.group.specific, member.topology_epoch);
-        let current = specific.topology.as_ref().map_or(-1, |topology| topology.value.epoch);
+        let (typed, epoch) = (&self.group.typed, member.topology_epoch);
+        let current = typed.topology.as_ref().map_or(-1, |topology| topology.value.epoch);
         if epoch < current {
             let detail =
                 format!("The member's topology epoch {epoch} is behind the group's, {current}.");
             add(StatusCode::StaleTopology, detail);
         }
         if is_delayed {
-            let cause = match specific.initial_delay {
+            let cause = match typed.initial_delay {
                 Some(_) => "the initial rebalance delay",
                 None => "the assignment interval",
             };
@@ -297,7 +297,7 @@ impl StreamsGroupMut<'_> {
         if let Some(Status { code, detail }) = &configured.status {
             add(*code, detail.clone());
         }
-        if let Some(member) = &specific.soft.shutdown {
+        if let Some(member) = &typed.soft.shutdown {
             // Truncate the id, which could exceed the maximum string length of the response.
             let detail =
                 format!("The member {member:.256} has requested the application to shut down.");
@@ -306,7 +306,7 @@ impl StreamsGroupMut<'_> {
         let lacks =
             |tag: &&String| member.client_tags.binary_search_by(|(key, _)| key.cmp(tag)).is_err();
         let missing = self.context.rack_aware_tags.iter().filter(lacks).map(String::as_str);
-        let missing: Vec<_> = missing.filter(|_| version >= MISSING_CLIENT_TAGS).collect();
+        let missing: Vec<_> = missing.filter(|_| version >= MISSING_CLIENT_TAGS_VERSION).collect();
         if !missing.is_empty() {
             let detail = format!("The member lacks the client tags {}.", missing.join(", "));
             add(StatusCode::MissingClientTags, detail);
@@ -315,7 +315,7 @@ impl StreamsGroupMut<'_> {
     }
 
     fn record_shutdown_request(&mut self, request: &StreamsHeartbeat<'_>) {
-        let shutdown = &mut self.group.specific.soft.shutdown;
+        let shutdown = &mut self.group.typed.soft.shutdown;
         if request.shutdown_application && shutdown.is_none() {
             info!(group = self.id, member = request.member_id, "application shutdown requested");
             *shutdown = Some(request.member_id.into());
@@ -347,10 +347,10 @@ impl StreamsGroupMut<'_> {
     pub(in crate::group) fn remove(
         &mut self,
         key: MemberKey,
-        why: Removal,
+        removal: Removal,
     ) -> Result<(), ModernError> {
-        self.log_removal(&[key], why);
-        self.remove_members(&[key], |group| group.bump_epoch(why.reason(), |_| {}))
+        self.log_removal(&[key], removal);
+        self.remove_members(&[key], |group| group.bump_epoch(removal.reason(), |_| {}))
     }
 }
 

@@ -183,7 +183,7 @@ impl StreamsGroupMut<'_> {
                 if self.group.len() == 1 {
                     // Deviation: the whole application has restarted, so the shutdown has taken
                     // place. Kafka shuts it down once more.
-                    self.group.specific.soft.shutdown = None;
+                    self.group.typed.soft.shutdown = None;
                 }
                 (self.group.find(id), has_displaced.then_some("member replaced"))
             }
@@ -227,7 +227,7 @@ impl StreamsGroupMut<'_> {
             return Ok(None);
         }
         let stored =
-            self.group.specific.soft.task_offsets(request.member_id).cloned().unwrap_or_default();
+            self.group.typed.soft.task_offsets(request.member_id).cloned().unwrap_or_default();
         let stored_bytes = stored.heap_size();
         let list =
             |field, sent: Option<_>, stored| sent.map_or(Ok(stored), |it| by_task(field, it));

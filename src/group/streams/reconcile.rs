@@ -94,18 +94,18 @@ fn is_blocked(
     task: &Task,
     holder: &dyn Fn(TaskRole, &Task) -> Holder,
 ) -> bool {
-    let is_here = |role| member.holds(role, task) || holder(role, task) == Holder::SameProcess;
+    let is_local = |role| member.holds(role, task) || holder(role, task) == Holder::SameProcess;
     // The member can change the role of a task that is assigned to itself.
-    let is_kept_here = |role| is_here(role) && !member.assigned.tasks.contains(role, task);
+    let is_unreleased = |role| is_local(role) && !member.assigned.tasks.contains(role, task);
     match role {
         Active => {
-            is_here(Active)
+            is_local(Active)
                 || holder(Active, task) != Holder::None
-                || is_kept_here(Standby)
-                || is_kept_here(Warmup)
+                || is_unreleased(Standby)
+                || is_unreleased(Warmup)
         }
-        Standby => is_here(Standby) || is_kept_here(Active) || is_kept_here(Warmup),
-        Warmup => is_here(Warmup) || is_here(Active) || is_kept_here(Standby),
+        Standby => is_local(Standby) || is_unreleased(Active) || is_unreleased(Warmup),
+        Warmup => is_local(Warmup) || is_local(Active) || is_unreleased(Standby),
     }
 }
 
@@ -138,10 +138,10 @@ fn advance(
     let (converted, free_tasks) = (collect(converted), collect(free.iter().copied()));
     let is_promoted =
         |&(role, task): &(TaskRole, &Task)| role != Active && target.tasks.contains(Active, task);
-    let dropped = collect(assigned.iter().filter(|held @ &(role, task)| {
+    let revoked = collect(assigned.iter().filter(|held @ &(role, task)| {
         !target.tasks.contains(role, task) && !converted.contains(role, task) && !is_promoted(held)
     }));
-    let is_revoking = !dropped.is_empty() && target.may_run(&dropped);
+    let is_revoking = !revoked.is_empty() && target.may_run(&revoked);
     // A task stays in its old role until it is promoted, so that its state stays open.
     let promoted = assigned.iter().filter(is_promoted);
     kept.extend(promoted.filter(|(_, task)| is_revoking || !free_tasks.contains(Active, task)));
@@ -152,7 +152,7 @@ fn advance(
         OwnedTasks { active_epochs: epochs.collect(), tasks }
     };
     let (state, epoch, pending) = if is_revoking {
-        (MemberState::Unrevoked, revocation_epoch, with_epochs(dropped))
+        (MemberState::Unrevoked, revocation_epoch, with_epochs(revoked))
     } else {
         kept.extend(free);
         let state = if is_waiting { MemberState::Unreleased } else { MemberState::Stable };

@@ -81,7 +81,7 @@ fn read_current(value: CurrentValue) -> CurrentTasks {
 
 /// Reads the active, standby and warm-up tasks. `fallback` is the assignment epoch of tasks whose
 /// record has none.
-fn read(lists: [Vec<TaskIds>; 3], since: i32) -> OwnedTasks {
+fn read(lists: [Vec<TaskIds>; 3], fallback: i32) -> OwnedTasks {
     let mut all = Vec::new();
     for (role, list) in TaskRole::ALL.into_iter().zip(lists) {
         for TaskIds { subtopology_id, partitions, assignment_epochs } in list {
@@ -89,7 +89,7 @@ fn read(lists: [Vec<TaskIds>; 3], since: i32) -> OwnedTasks {
             let epochs = assignment_epochs.filter(|epochs| epochs.len() == partitions.len());
             let mut epochs = epochs.into_iter().flatten();
             all.extend(partitions.into_iter().map(|partition| {
-                ((role, Task::new(Arc::clone(&id), partition)), epochs.next().unwrap_or(since))
+                ((role, Task::new(Arc::clone(&id), partition)), epochs.next().unwrap_or(fallback))
             }));
         }
     }
@@ -208,7 +208,7 @@ impl AssignmentRecord for CurrentTasks {
         self.epoch
     }
 
-    fn former_epoch(&self) -> i32 {
+    fn previous_epoch(&self) -> i32 {
         self.previous_epoch
     }
 

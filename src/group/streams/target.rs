@@ -22,7 +22,7 @@ const INPUT_BYTES: usize = 256;
 impl StreamsGroup {
     /// The value of an assignment config in the group's record.
     fn assignment_config(&self, key: &str) -> Option<&str> {
-        let configs = self.specific.record.as_ref()?.last_assignment_configs.as_ref()?;
+        let configs = self.typed.record.as_ref()?.last_assignment_configs.as_ref()?;
         configs.iter().find(|config| config.key == key).map(|config| &*config.value)
     }
 
@@ -36,17 +36,17 @@ impl StreamsGroupMut<'_> {
     /// Later joins do not extend it.
     pub(super) fn start_initial_delay(&mut self) {
         let delay_ms = self.context.initial_rebalance_delay_ms;
-        if delay_ms > 0 && self.group.specific.initial_delay.is_none() {
+        if delay_ms > 0 && self.group.typed.initial_delay.is_none() {
             let at = self.now.saturating_add(delay_ms.into());
-            self.timers.set(&mut self.group.specific.initial_delay, TimerKey::Group(self.key), at);
+            self.timers.set(&mut self.group.typed.initial_delay, TimerKey::Group(self.key), at);
         }
     }
 
     /// Ends the initial delay, and assigns the tasks of the topology that the last heartbeat
     /// configured. If that is not possible now, the next heartbeat assigns them.
     pub(in crate::group) fn end_initial_delay(&mut self) {
-        self.timers.cancel(&mut self.group.specific.initial_delay);
-        if let Some(configuration) = self.group.specific.soft.configuration.clone()
+        self.timers.cancel(&mut self.group.typed.initial_delay);
+        if let Some(configuration) = self.group.typed.soft.configuration.clone()
             && let Ok(configured) = &configuration.topology
             && !self.group.is_empty()
         {
@@ -66,8 +66,8 @@ impl StreamsGroupMut<'_> {
         realigns: bool,
         is_new_member: bool,
     ) -> Result<bool, StreamsGroupError> {
-        if self.group.specific.initial_delay.is_some() || !self.group.needs_target() {
-            return Ok(self.group.specific.initial_delay.is_some());
+        if self.group.typed.initial_delay.is_some() || !self.group.needs_target() {
+            return Ok(self.group.typed.initial_delay.is_some());
         }
         if realigns {
             self.write(Change::TargetMetadata(Some((
@@ -79,7 +79,7 @@ impl StreamsGroupMut<'_> {
         if self.is_within_assignment_interval() || self.backoff.may_rebalance(self.now).is_err() {
             return Ok(true);
         }
-        let bytes = self.task_bytes(configured).saturating_sub(self.group.specific.task_bytes());
+        let bytes = self.task_bytes(configured).saturating_sub(self.group.typed.task_bytes());
         if let Err(limit) = self.check_growth(bytes, is_new_member) {
             if is_new_member {
                 return Err(limit.into());
@@ -110,7 +110,7 @@ impl StreamsGroupMut<'_> {
         let bytes = |subtopology: &ConfiguredSubtopology| {
             let tasks = usize::try_from(subtopology.tasks).unwrap_or_default();
             let tasks = tasks.saturating_mul(if subtopology.is_stateful { replicas } else { 1 });
-            let topology = self.group.specific.topology.as_ref();
+            let topology = self.group.typed.topology.as_ref();
             let inputs = topology.map_or(0, |topology| topology.inputs(&subtopology.id).len());
             let list = 2 * heap::allocation(subtopology.id.len() + 1) + inputs * INPUT_BYTES;
             let lists = tasks.min(2 * members).saturating_mul(list);
@@ -178,7 +178,7 @@ impl<'g> MemberInput<'g> {
         };
         let (assigned, tags) =
             (&member.assignment().assigned.tasks, &member.metadata().client_tags);
-        let reported = group.specific.soft.task_offsets(member.id()).cloned().unwrap_or_default();
+        let reported = group.typed.soft.task_offsets(member.id()).cloned().unwrap_or_default();
         Self {
             member,
             tags: tags.iter().map(|(key, value)| (&**key, &**value)).collect(),

@@ -168,8 +168,8 @@ impl Sticky {
 
     /// Makes the member the task's owner if it is below its quota.
     fn keep_active(&mut self, task: usize, member: Option<usize>) {
-        let has_room = |&member: &usize| self.active_quota.admits(self.loads.counts[member]);
-        if let Some(member) = member.filter(has_room) {
+        let is_below_quota = |&member: &usize| self.active_quota.admits(self.loads.counts[member]);
+        if let Some(member) = member.filter(is_below_quota) {
             self.tasks[task].owner = Some(member);
             self.loads.add_to_member(member);
             self.active_quota.record(self.loads.counts[member]);
@@ -232,9 +232,9 @@ impl Sticky {
     }
 
     fn standby_with_state(&self, task: usize) -> Option<usize> {
-        let has_room = |&member: &usize| self.total_quota.admits(self.loads.counts[member]);
+        let is_below_quota = |&member: &usize| self.total_quota.admits(self.loads.counts[member]);
         let previous = self.tasks[task].previous_owner.filter(|&it| !self.is_marked(it, task));
-        previous.filter(has_room).or_else(|| self.best_candidate(task).filter(has_room))
+        previous.filter(is_below_quota).or_else(|| self.best_candidate(task).filter(is_below_quota))
     }
 
     /// Assigns the missing standbys to the least loaded processes that do not have their task.
