@@ -72,7 +72,7 @@ impl Named for Group {
 #[derive(Clone, Debug)]
 struct Topic {
     name: TopicName,
-    /// Keys of the groups that are subscribed to it.
+    /// The keys of the groups that subscribe to the topic.
     groups: BTreeSet<u32>,
     lookup: Lookup,
 }
@@ -80,11 +80,11 @@ struct Topic {
 /// The cached lookup of a topic in the current image.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Lookup {
-    /// It has to be looked up.
+    /// The topic has to be looked up.
     NotCached,
-    /// It does not exist.
+    /// The topic does not exist.
     Missing,
-    /// It exists, and all its replicas are on these brokers.
+    /// The topic exists, and all its replicas are on these brokers.
     Exists { hash: TopicHash, brokers: BrokerFilter },
 }
 
@@ -323,7 +323,7 @@ impl Subscriptions {
             let may_have_replica = match topic.lookup {
                 Lookup::NotCached => true,
                 Lookup::Missing => false,
-                Lookup::Exists { brokers: on, .. } => on.may_intersect(brokers),
+                Lookup::Exists { brokers: filter, .. } => filter.may_intersect(brokers),
             };
             if may_have_replica && image.topic_by_name(&topic.name).is_some_and(has_replica) {
                 changed.push(key);
@@ -380,7 +380,7 @@ impl Subscriptions {
         let Self { groups, topics, .. } = self;
         let Some(entry) = groups.get_mut(key) else { return };
         let name_of = |topic| topics.get(topic).map_or("", Named::name);
-        let mut left = None;
+        let mut removed = None;
         match entry.topics.binary_search_by(|&topic| compare_names(name_of(topic), name)) {
             Err(index) if is_subscribed => {
                 let topic = topics.find_or_insert(name, || Topic::new(name));
@@ -391,7 +391,7 @@ impl Subscriptions {
                 entry.metadata_hash = None;
             }
             Ok(index) if !is_subscribed => {
-                left = Some(entry.topics.remove(index));
+                removed = Some(entry.topics.remove(index));
                 entry.metadata_hash = None;
                 if entry.topics.len() < entry.topics.capacity() / 4 {
                     entry.topics.shrink_to_fit();
@@ -402,17 +402,17 @@ impl Subscriptions {
         if entry.topics.is_empty() {
             groups.remove(key);
         }
-        if let Some(topic) = left {
+        if let Some(topic) = removed {
             self.unsubscribe(key, topic, mode);
         }
     }
 
-    /// The memory of the entries of its tables, without names and sets. O(1).
+    /// The memory of the table entries, without names and sets. O(1).
     pub(super) const fn used_bytes(&self) -> usize {
         self.topics.used_bytes() + self.groups.used_bytes()
     }
 
-    /// The memory of its buffers, and the unused capacity of its tables. O(1).
+    /// The memory of the buffers, and the unused capacity of the tables. O(1).
     pub(super) fn spare_bytes(&self) -> usize {
         let keys = self.new_topics.capacity() + self.affected.capacity();
         let buffers = self.bytes.capacity() + keys * size_of::<u32>();
@@ -556,7 +556,7 @@ pub enum SubscriptionsError {
         /// The group's id.
         group: String,
     },
-    /// A group has no topics. It would have no subscription.
+    /// A group has no topics. An export never contains such a group.
     #[error("group {group} is subscribed to nothing")]
     NoTopics {
         /// The group's id.

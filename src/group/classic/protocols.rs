@@ -29,7 +29,7 @@ pub(in crate::group) struct Protocol {
 }
 
 impl Protocol {
-    /// Copies the metadata: a slice of the request would keep all of its buffer alive.
+    /// Copies the metadata: a slice would keep the whole request buffer alive.
     pub(in crate::group) fn new(name: Arc<str>, metadata: &[u8]) -> Self {
         Self { name, metadata: Bytes::copy_from_slice(metadata) }
     }
@@ -57,8 +57,8 @@ struct Count {
 
 /// How many members support each protocol.
 ///
-/// Deviation: a name that one member lists twice counts once. Kafka counts it twice, and then no
-/// protocol is shared by exactly all members: one faulty client stops the group.
+/// Deviation: a name that one member lists twice counts once. Kafka counts it twice, so the count
+/// never equals the member count, and one faulty client blocks the group.
 #[derive(Clone, Debug, Default)]
 pub(in crate::group) struct ProtocolCounts {
     counts: HashMap<Arc<str>, Count, FixedState>,
@@ -66,7 +66,7 @@ pub(in crate::group) struct ProtocolCounts {
 }
 
 impl ProtocolCounts {
-    /// `seed` seeds the hash table, whose keys clients choose.
+    /// `seed` seeds the hash table, which has client-chosen keys.
     pub(in crate::group) const fn new(seed: u64) -> Self {
         Self { counts: HashMap::with_hasher(FixedState::with_seed(seed)), list_serial: 0 }
     }
@@ -203,44 +203,44 @@ impl ClassicGroup {
     pub(in crate::group) fn update_subscribed_topics(&mut self) {
         let name = |topic: &Text<'_>| TopicName::from(&*topic.to_str_lossy());
         self.topics = self.decode_topics().map(|topics| topics.iter().map(name).collect());
-        self.recount();
+        self.recompute_bytes();
     }
 
-    /// Whether a static member's rejoin needs a rebalance. `former` is its previous protocol list.
-    /// O(bytes of the group).
+    /// Whether a static member's rejoin needs a rebalance. `old` is the member's previous protocol
+    /// list. O(size of the group).
     ///
     /// Deviation: Kafka keeps the assignment if the member subscribes to other topics
     /// (KAFKA-12759), and if it was restarted between the two rounds of a cooperative rebalance.
     /// Either leaves partitions without a consumer.
-    pub(super) fn rejoin_needs_rebalance(&self, key: MemberKey, former: &[Protocol]) -> bool {
+    pub(super) fn rejoin_needs_rebalance(&self, key: MemberKey, old: &[Protocol]) -> bool {
         let is_assignment_stale = || {
             let (member, protocol) = (self.members.member(key)?, self.protocol.as_deref()?);
-            let former = &former.iter().find(|it| *it.name == *protocol)?.metadata;
+            let old = &old.iter().find(|it| *it.name == *protocol)?.metadata;
             let topics = |bytes| {
                 let mut topics: Vec<_> = subscribed_topics(bytes).ok()?.iter().collect();
                 sort(&mut topics);
                 topics.dedup();
                 Some(topics)
             };
-            if topics(former)? != topics(member.metadata(protocol)?)? {
+            if topics(old)? != topics(member.metadata(protocol)?)? {
                 return Some(true);
             }
             // Partitions that the member had to revoke stay unassigned until the follow-up
             // rebalance, which the member would have triggered had it not restarted.
             let assigned = Assignment::decode(&member.assignment).ok()?.partitions;
-            let owned = Subscription::decode(former).ok()?.owned;
+            let owned = Subscription::decode(old).ok()?.owned;
             let is_subscribed =
                 |topic: Text<'_>| topic.as_str().is_some_and(|it| self.is_subscribed(it));
-            let mut withheld = BTreeSet::new();
-            withheld.extend(partitions(&owned).filter(|it| is_subscribed(it.0)));
+            let mut unassigned = BTreeSet::new();
+            unassigned.extend(partitions(&owned).filter(|it| is_subscribed(it.0)));
             let others = self.members.iter().map(|(_, _, it)| Assignment::decode(&it.assignment));
             for list in [assigned].into_iter().chain(others.flatten().map(|it| it.partitions)) {
-                if withheld.is_empty() {
+                if unassigned.is_empty() {
                     break;
                 }
-                partitions(&list).for_each(|partition| _ = withheld.remove(&partition));
+                partitions(&list).for_each(|partition| _ = unassigned.remove(&partition));
             }
-            Some(!withheld.is_empty())
+            Some(!unassigned.is_empty())
         };
         self.has_protocol_type(CONSUMER) && is_assignment_stale() == Some(true)
     }
@@ -268,7 +268,7 @@ impl ClassicGroup {
     }
 }
 
-/// Each partition of a list, with the name of its topic.
+/// Flattens `topics` into pairs of topic name and partition index.
 fn partitions<'a>(topics: &List<'a, TopicPartitions<'a>>) -> impl Iterator<Item = (Text<'a>, i32)> {
     topics.iter().flat_map(|it| it.partitions.into_iter().map(move |index| (it.topic, index)))
 }
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tie_ends_as_in_a_java_hash_table() {
+    fn ties_are_broken_in_java_hash_map_order() {
         let buckets = ["sticky", "range", "roundrobin", "cooperative-sticky"].map(bucket);
         assert_eq!(buckets, [8, 9, 10, 15]);
         let buckets = ["compatible", "eager", "connect", "sessioned"].map(bucket);
@@ -292,13 +292,13 @@ mod tests {
         {
             assert_eq!(select_protocol(members), Some("sticky"));
         }
-        // Equal buckets: the name with the first vote.
+        // In the same bucket, the name that got its first vote earlier wins.
         assert_eq!((bucket("a"), bucket("q")), (1, 1));
         assert_eq!(select_protocol([["q", "a"], ["a", "q"]]), Some("q"));
     }
 
     #[test]
-    fn votes_for_many_names_are_counted_like_those_for_few() {
+    fn the_most_votes_win_among_many_protocols() {
         let winner = |votes: &'static str| elect(votes.split(' ').map(|name| [name]), |_| true);
         assert_eq!(winner("b c d e f g h i j k b k j k"), Some("k"));
         assert_eq!(winner("b c d e f g h i j k k b"), Some("b"));
@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_name_that_all_list_is_selected() {
+    fn only_a_protocol_that_all_members_support_is_selected() {
         assert_eq!(select_protocol([["a", "b"], ["b", "c"]]), Some("b"));
         assert_eq!(select_protocol([["a", "a"], ["b", "b"]]), None);
         assert_eq!(select_protocol([["a", "a"], ["b", "a"]]), Some("a"));
@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_counted_once_a_member_and_forgotten_with_the_last() {
+    fn a_protocol_counts_once_per_member_and_is_removed_with_its_last_member() {
         let metadata = Bytes::new();
         let mut counts = ProtocolCounts::new(3);
         let mut one = counts.to_protocols(&list(&["a", "b", "a"], &metadata));

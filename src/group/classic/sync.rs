@@ -31,10 +31,10 @@ impl ClassicGroupMut<'_> {
                 Ok(None)
             }
             ClassicGroupState::CompletingRebalance => {
-                let former = self.group.members.set_sync(key, Some(Awaiting::new(request)));
+                let old = self.group.members.set_sync(key, Some(Awaiting::new(request)));
                 // Deviation: Kafka never responds to the superseded request.
-                if let Some(former) = former {
-                    self.respond_to_sync(former, ClassicGroupError::Superseded);
+                if let Some(old) = old {
+                    self.respond_to_sync(old, ClassicGroupError::Superseded);
                 }
                 self.mark_synced(key);
                 // Deviation: Kafka writes a leader's second assignment while the first is in
@@ -43,9 +43,9 @@ impl ClassicGroupMut<'_> {
                     if !self.group.is_assigning {
                         return Ok(Some(self.assign(sync)));
                     }
-                    if former.is_none() {
+                    if old.is_none() {
                         // An upgrade failed the leader's first `SyncGroup`, and was then rolled
-                        // back. The write of the leader's assignments may have completed meanwhile.
+                        // back. The completion of the assignment write may have been missed.
                         self.rebalance("an upgrade was rolled back");
                     }
                 }
@@ -66,13 +66,13 @@ impl ClassicGroupMut<'_> {
         sync: &SyncGroup<'_>,
     ) -> Result<(), ClassicGroupError> {
         let group = &*self.group;
-        let other = |sent: Option<&str>, own: Option<&str>| {
-            sent.zip(own).is_some_and(|(sent, own)| sent != own)
+        let differs = |sent: Option<&str>, ours: Option<&str>| {
+            sent.zip(ours).is_some_and(|(sent, ours)| sent != ours)
         };
-        if other(sync.protocol_type, group.protocol_type.as_deref()) {
+        if differs(sync.protocol_type, group.protocol_type.as_deref()) {
             return Err(ClassicGroupError::Protocols);
         }
-        if !other(sync.protocol, group.protocol.as_deref()) {
+        if !differs(sync.protocol, group.protocol.as_deref()) {
             return Ok(());
         }
         let member = group.members.member(key).zip(sync.protocol);
@@ -112,7 +112,7 @@ impl ClassicGroupMut<'_> {
             let members = &mut self.group.members;
             let key = members.find(assigned.member_id);
             if let Some(member) = key.and_then(|key| members.member_mut(key)) {
-                // A slice of the request would keep all of its buffer alive.
+                // Copy: a slice would keep the whole request buffer alive.
                 member.next_assignment = if member.assignment == assigned.assignment {
                     member.assignment.clone()
                 } else {
@@ -120,14 +120,14 @@ impl ClassicGroupMut<'_> {
                 };
             }
         }
-        self.group.recount();
+        self.group.recompute_bytes();
         self.group.is_assigning = true;
         self.write(|member| &member.next_assignment);
         ClassicEvent::Assigned { generation: self.group.generation }
     }
 
-    /// Completes the write of a generation's assignments. Does nothing if a later rebalance has
-    /// begun, which has failed the awaiting requests. Returns whether the group became stable.
+    /// Completes the write of a generation's assignments. Does nothing after a later rebalance has
+    /// begun and failed the awaiting requests. Returns whether the group became stable.
     pub(super) fn complete_assignment(
         &mut self,
         generation: i32,
@@ -156,7 +156,7 @@ impl ClassicGroupMut<'_> {
             handle.send_assignment(key, awaiting);
             handle.renew_session(key);
         });
-        self.group.recount();
+        self.group.recompute_bytes();
         self.transition_to(ClassicGroupState::Stable);
         true
     }
@@ -206,7 +206,7 @@ impl ClassicGroupMut<'_> {
 pub(in crate::group) enum ClassicEvent {
     /// An awaiting request. Only a failed write or the commit of a downgrade affects it.
     Awaiting { key: MemberKey, request: RequestId },
-    /// A static member has rejoined.
+    /// The record with a static member's new member id is being written.
     Rejoined(Box<StaticRejoin>),
     /// The leader's assignments for this generation are being written.
     Assigned { generation: i32 },

@@ -10,7 +10,7 @@ use crate::group::config_error::GroupConfigError;
 use crate::group::modern::{ModernConfig, NamedAssignor, config_names};
 use crate::group::regex::RegexRefresh;
 
-/// An assignor that members can vote for.
+/// An assignor that members can select. Each member's `ServerAssignor` counts as one vote.
 pub(in crate::group) type SharedAssignor = Arc<dyn Assignor + Send + Sync>;
 
 /// Which online migrations between the classic protocol and the consumer protocol (KIP-848) are
@@ -77,7 +77,7 @@ impl ConsumerConfig {
 
     pub(super) fn preferred_index(&self, group: &ConsumerGroup) -> Option<usize> {
         let (mut most, mut preferred) = (0, (!self.assignors.is_empty()).then_some(0));
-        for (name, votes) in group.specific.votes.iter() {
+        for (name, votes) in group.typed.votes.iter() {
             let index = self.assignors.iter().position(|known| known.name == *name);
             if index.is_some() && votes > most {
                 (most, preferred) = (votes, index);

@@ -30,7 +30,7 @@ impl<'a> Change<'a, Consumer> {
     /// The change that a record of a consumer group makes; `None` for a record of another kind.
     ///
     /// # Errors
-    /// [`GroupRecordError::Text`], if an id or regex is not UTF-8: no client can name it.
+    /// [`GroupRecordError::Text`], if an id or regex is not UTF-8, so no request can refer to it.
     pub(in crate::group) fn of(record: &GroupRecord<'a>) -> Result<Option<Self>, GroupRecordError> {
         let id = |string: &Text<'a>| string.as_str().ok_or(GroupRecordError::Text);
         Ok(Some(match record {
@@ -69,20 +69,20 @@ impl<'a> Change<'a, Consumer> {
             }
             GroupRecord::ConsumerGroupTargetAssignmentMember { member_id, value, .. } => {
                 let target = |value: &ConsumerGroupTargetAssignmentMemberValue<'_>| {
-                    let owned = partitions(&value.partitions, 0);
+                    let owned = decode(&value.partitions, 0);
                     owned.iter().map(|owned| owned.partition).collect()
                 };
                 Self::Target(id(member_id)?, value.as_ref().map(target))
             }
             GroupRecord::ConsumerGroupCurrentMemberAssignment { member_id, value, .. } => {
                 let assignment = |value: &ConsumerGroupCurrentMemberAssignmentValue<'_>| {
-                    let since = value.epoch.max(0);
+                    let fallback = value.epoch.max(0);
                     CurrentAssignment {
                         state: MemberState::from_number(value.state),
                         epoch: value.epoch,
                         former_epoch: value.former_epoch,
-                        assigned: partitions(&value.assigned, since),
-                        pending: partitions(&value.revoking, since),
+                        assigned: decode(&value.assigned, fallback),
+                        pending: decode(&value.revoking, fallback),
                     }
                 };
                 Self::Assignment(id(member_id)?, value.as_ref().map(assignment))
@@ -245,16 +245,16 @@ pub(in crate::group) fn sorted_topics(
     topics.into()
 }
 
-/// Decodes a record's partitions, and sorts them. `since` is the assignment epoch if the record has
-/// none.
-fn partitions(topics: &List<'_, AssignedPartitions<'_>>, since: i32) -> SharedList<OwnedPartition> {
+/// Decodes a record's partitions, and sorts them. `fallback` is their assignment epoch if the
+/// record has none.
+fn decode(topics: &List<'_, AssignedPartitions<'_>>, fallback: i32) -> SharedList<OwnedPartition> {
     let mut owned: Vec<OwnedPartition> = Vec::new();
     for topic in topics {
         let has_epochs = topic.epochs.len() == topic.partitions.len();
         let mut epochs = topic.epochs.iter().filter(|_| has_epochs);
         owned.extend(topic.partitions.iter().map(|partition| OwnedPartition {
             partition: TopicIdPartition::new(topic.topic_id, partition),
-            epoch: epochs.next().unwrap_or(since),
+            epoch: epochs.next().unwrap_or(fallback),
         }));
     }
     owned.sort_unstable();

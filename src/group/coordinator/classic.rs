@@ -29,7 +29,7 @@ enum GroupLookup {
     Classic(GroupKey),
     /// A consumer group, which may have members of both protocols.
     Consumer(GroupKey),
-    /// No group, or a group that cannot have classic members now.
+    /// No group, an empty consumer group, or a group of another type.
     Other(Option<GroupKey>),
 }
 
@@ -53,7 +53,7 @@ impl ClassicRuntime for GroupRuntime {
     }
 }
 
-/// How a group is borrowed from the table.
+/// `GroupTable::get_mut` or `GroupTable::get_mut_for_timers`.
 type GetMut = fn(&mut GroupTable, GroupKey) -> Option<&mut Group>;
 
 impl GroupCoordinator {
@@ -80,14 +80,14 @@ impl GroupCoordinator {
             Ok(Some(handle.incarnation).zip(handle.join(request, join, env.random)?))
         });
         let event = joined.unwrap_or_else(|error| {
-            let has_no_id = matches!(
+            let omits_id = matches!(
                 error,
                 ClassicGroupError::Full { .. }
                     | ClassicGroupError::NotStatic
                     | ClassicGroupError::OtherType
                     | ClassicGroupError::Coordinator { .. }
             );
-            let member_id = Some(join.member_id).filter(|id| !has_no_id && !id.is_empty());
+            let member_id = Some(join.member_id).filter(|id| !omits_id && !id.is_empty());
             let response = JoinAnswer::error(error, member_id.map(Arc::from));
             self.respond(request, GroupResponse::JoinGroup(response));
             None
@@ -97,7 +97,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// Checks a `JoinGroup` against the limits. A consumer group does this check itself.
+    /// Checks a `JoinGroup` against the limits. A non-empty consumer group does its own check.
     fn check_join_limits(
         &self,
         key: Option<GroupKey>,
@@ -197,7 +197,7 @@ impl GroupCoordinator {
             GroupLookup::Other(_) => Err(ClassicGroupError::UnknownMember),
         });
         let response = GroupResponse::Heartbeat(match result {
-            // Members must not rejoin while the partition is loading.
+            // Report success, so that members do not rejoin while the partition is loading.
             Err(ClassicGroupError::Coordinator { code: ErrorCode::CoordinatorLoadInProgress }) => {
                 Ok(())
             }
@@ -247,7 +247,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// Finds the group of a request, if this coordinator serves it. O(1).
+    /// Finds the group of a request. Fails while the coordinator is loading or closed. O(1).
     fn look_up(&self, group_id: &str) -> Result<GroupLookup, ClassicGroupError> {
         if group_id.is_empty() {
             return Err(ClassicGroupError::NoGroupId);
@@ -308,21 +308,21 @@ impl GroupCoordinator {
         })
     }
 
-    /// Finishes an operation on a classic group, which may leave a request awaiting.
+    /// Finishes an operation on a classic group. `event` is set if the response has to wait.
     fn finish_classic_operation(
         &mut self,
         event: Option<(Incarnation, ClassicEvent)>,
         env: &mut GroupEnv<'_>,
     ) {
         // An `Awaiting` event matters only if a write can still fail.
-        let matters = !matches!(event, None | Some((_, ClassicEvent::Awaiting { .. })));
-        if matters || !self.runtime.journal.is_idle() {
+        let must_defer = !matches!(event, None | Some((_, ClassicEvent::Awaiting { .. })));
+        if must_defer || !self.runtime.journal.is_idle() {
             self.finish_operation(event.map(|(group, it)| DeferredEvent::Classic(group, it)), env);
         }
     }
 
     /// Completes a deferred event of a classic group. Does nothing if the group was migrated or
-    /// replaced, which has already completed its awaiting requests.
+    /// replaced: its awaiting requests have had their responses by then.
     pub(super) fn complete_classic(
         &mut self,
         group: Incarnation,
@@ -371,9 +371,9 @@ impl GroupCoordinator {
         let event = match group.and_then(|mut group| group.join(request, join, env.random)) {
             Ok(JoinOutcome::Respond(event)) => Ok(DeferredEvent::ClassicMember(event)),
             Ok(JoinOutcome::Downgrade(classic, needs_rebalance)) => self
-                .downgrade_by_joiner(request, key, *classic, needs_rebalance, join, env)
+                .downgrade_on_rejoin(request, key, *classic, needs_rebalance, join, env)
                 .ok_or_else(unknown),
-            Err(refusal) => Err(refusal),
+            Err(error) => Err(error),
         };
         match event {
             Ok(event) => self.finish_operation(Some(event), env),
@@ -438,19 +438,19 @@ impl GroupCoordinator {
     ) {
         let ClassicMemberResponse { request, group, member_id, session_ms, sync_ms, response } =
             event;
-        let met_deadline = if sync_ms.is_some() { TimeoutKind::Join } else { TimeoutKind::Sync };
+        let to_cancel = if sync_ms.is_some() { TimeoutKind::Join } else { TimeoutKind::Sync };
         let handle = self.modern::<Consumer>(group.key, env).filter(|it| it.incarnation == group);
         match (handle.and_then(|it| Some((it.group.find(&member_id)?, it))), result) {
             (Some((key, mut handle)), Ok(())) => {
-                handle.cancel_timer(key, met_deadline);
+                handle.cancel_timer(key, to_cancel);
                 handle.set_timer(key, TimeoutKind::Session, session_ms);
                 if let Some(sync_ms) = sync_ms {
                     handle.set_timer(key, TimeoutKind::Sync, sync_ms);
                 }
             }
-            // Deviation: the join may still be committed. Kafka starts no session timeout.
+            // Deviation: the join may still commit, so start the session timer. Kafka does not.
             (Some((key, mut handle)), Err(WriteFailure::TimedOut)) => handle.sync_timers(key),
-            (None, Ok(())) => self.cancel_displaced_timer(group, &member_id, met_deadline),
+            (None, Ok(())) => self.cancel_timer_in_undo(group, &member_id, to_cancel),
             _ => {}
         }
         self.respond(request, GroupResponse::from(response).with_write_result(result));
@@ -459,8 +459,8 @@ impl GroupCoordinator {
     /// Cancels a timer of a member that now exists only in the undo entry of an uncommitted removal
     /// or downgrade, in case that change is rolled back. O(uncommitted changes).
     ///
-    /// Deviation: Kafka retries a refused removal, though the member has joined meanwhile.
-    fn cancel_displaced_timer(
+    /// Deviation: Kafka retries a rejected removal even if the member has rejoined meanwhile.
+    fn cancel_timer_in_undo(
         &mut self,
         incarnation: Incarnation,
         member_id: &str,
@@ -526,7 +526,7 @@ impl GroupCoordinator {
     /// Deviation: that member becomes the leader, so that a client watches for new partitions, and
     /// a rebalance begins unless all members are reconciled. In Kafka there is no leader, members
     /// do not receive their assignments, and the response has a generation that Kafka then rejects.
-    fn downgrade_by_joiner(
+    fn downgrade_on_rejoin(
         &mut self,
         request: RequestId,
         key: GroupKey,

@@ -35,7 +35,7 @@ struct NewMember {
     owned: Vec<TopicIdPartition>,
 }
 
-/// Why a member may own a partition, the strongest reason first.
+/// A member's claim to a partition during an upgrade, the strongest claim first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Claim {
     /// The member consumes the partition, and keeps it.
@@ -58,12 +58,12 @@ impl Claim {
 pub(in crate::group) struct Upgrade {
     members: Vec<NewMember>,
     epoch: i32,
-    /// No rebalance was in progress.
+    /// The classic group was stable, and all members had received their assignments.
     was_reconciled: bool,
 }
 
 impl Upgrade {
-    /// Converts a classic group.
+    /// Prepares the upgrade of a classic group, without changing it.
     ///
     /// Deviation: Kafka fails with an error that is fatal for the new consumer in three cases:
     /// during the group's first rebalance, if a member does not support the last generation's
@@ -79,21 +79,21 @@ impl Upgrade {
         config: &ConsumerConfig,
         env: &GroupEnv<'_>,
     ) -> Result<Self, ConsumerGroupError> {
-        let refused = ConsumerGroupError::NoGroup;
+        let rejected = ConsumerGroupError::NoGroup;
         if !matches!(config.migration, MigrationPolicy::Bidirectional | MigrationPolicy::Upgrade)
             || !classic.has_protocol_type(CONSUMER)
             || classic.members.len() > config.modern.max_size
         {
-            return Err(refused);
+            return Err(rejected);
         }
         backoff.may_rebalance(env.now)?;
-        // Deviation: Kafka assumes that members own their targets, and gives a partition to a
-        // second consumer.
+        // Deviation: Kafka assumes that members own exactly their target assignments, and may give
+        // a partition to a second consumer.
         if !classic.owners_are_known() {
             let code = ErrorCode::CoordinatorLoadInProgress;
             return Err(ConsumerGroupError::Unavailable { code });
         }
-        let (members, has_unrevoked) = convert(classic, env.image).ok_or(refused)?;
+        let (members, has_unrevoked) = convert(classic, env.image).ok_or(rejected)?;
         // Members never have epoch 0, which is reserved for join requests.
         let epoch = classic.generation.max(i32::from(!members.is_empty()));
         let was_reconciled = classic.state == ClassicGroupState::Stable
@@ -145,15 +145,15 @@ impl Upgrade {
     }
 }
 
-/// Whether each partition of a group's topics is in the target of a member that subscribes to it.
-/// Requires that no two targets overlap.
+/// Whether each partition of a group's topics is in the target assignment of a member that
+/// subscribes to the topic. Requires that no two target assignments overlap.
 ///
-/// Deviation: Kafka does not check this. If a static member causes the upgrade, an unfinished
-/// assignment stays the target.
+/// Deviation: Kafka does not check this, so if a static member causes the upgrade, an incomplete
+/// assignment remains the target assignment.
 fn is_fully_assigned(group: &ConsumerGroup, image: &dyn MetadataImage) -> bool {
-    let topics = group.specific.topics().filter_map(|name| image.topic_by_name(name));
+    let topics = group.typed.topics().filter_map(|name| image.topic_by_name(name));
     let partitions = topics.filter_map(|topic| usize::try_from(topic.partition_count()).ok());
-    let read = group.members().flat_map(|(_, member)| {
+    let assigned = group.members().flat_map(|(_, member)| {
         member.target().iter().filter(|it| {
             image.topic_by_id(it.topic_id).is_some_and(|topic| {
                 (0..topic.partition_count()).contains(&it.partition)
@@ -161,7 +161,7 @@ fn is_fully_assigned(group: &ConsumerGroup, image: &dyn MetadataImage) -> bool {
             })
         })
     });
-    read.count() == partitions.sum::<usize>()
+    assigned.count() == partitions.sum::<usize>()
 }
 
 /// Returns the converted members sorted by id, and whether any member still owns a partition that
@@ -197,11 +197,11 @@ fn convert(group: &ClassicGroup, image: &dyn MetadataImage) -> Option<(Vec<NewMe
     sort(&mut claimed);
     let mut has_unrevoked = false;
     for claimants in claimed.chunk_by(|(one, ..), (next, ..)| one == next) {
-        // If all claimants were assigned the partition, the first owns it. Otherwise the strongest
-        // claim wins.
-        let is_held = claimants.iter().any(|&(.., claim)| claim.is_revoking());
+        // If no claimant has to revoke the partition, the first by member id owns it. Otherwise the
+        // strongest claim wins.
+        let must_revoke = claimants.iter().any(|&(.., claim)| claim.is_revoking());
         let &(partition, index, claim) =
-            claimants.iter().min_by_key(|&&(.., claim)| is_held.then_some(claim))?;
+            claimants.iter().min_by_key(|&&(.., claim)| must_revoke.then_some(claim))?;
         has_unrevoked |= claim.is_revoking();
         members.get_mut(index)?.owned.push(partition);
     }
@@ -221,16 +221,16 @@ fn claims(
     let assigned = partitions_in(&member.assignment, image)?;
     let is_assigned = |partition: &TopicIdPartition| assigned.binary_search(partition).is_ok();
     let reported = || known_partitions(subscription.owned.iter(), image);
-    let (read, maybe_owned) = match &member.synced_assignment {
+    let (owned, maybe_owned) = match &member.synced_assignment {
         Some(synced_assignment) => (partitions_in(synced_assignment, image)?, reported()),
         None => (reported(), Vec::new()),
     };
-    let read = read
+    let owned = owned
         .into_iter()
         .map(|it| (it, if is_assigned(&it) { Claim::Retained } else { Claim::Revoking }));
     let maybe_owned =
         maybe_owned.into_iter().filter(|it| !is_assigned(it)).map(|it| (it, Claim::Reported));
-    Some(read.chain(maybe_owned).chain(assigned.iter().map(|&it| (it, Claim::Assigned))).collect())
+    Some(owned.chain(maybe_owned).chain(assigned.iter().map(|&it| (it, Claim::Assigned))).collect())
 }
 
 /// The sorted partitions of an assignment. `None` if it cannot be decoded, or has user data.
@@ -300,8 +300,8 @@ impl ConsumerGroupMut<'_> {
     }
 
     /// Writes the tombstones of the consumer group. Returns the stable classic group that replaces
-    /// it, in which each member is assigned its target. The sorted `leavers` are skipped; `joiner`
-    /// is the static member that has rejoined with the classic protocol.
+    /// it, in which each member has its target assignment. Omits `leavers`, which must be sorted.
+    /// `joiner` is the id of the static member that has rejoined with the classic protocol.
     pub(super) fn downgrade(
         &mut self,
         leavers: &[MemberKey],

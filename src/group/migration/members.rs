@@ -57,9 +57,9 @@ impl ConsumerGroupMut<'_> {
         group
             .check_size(by_id, by_instance, max)
             .map_err(|_| refused(ClassicGroupError::Full { max }))?;
-        let fits = join.protocol_type == CONSUMER
+        let is_compatible = join.protocol_type == CONSUMER
             && join.protocols.iter().any(|protocol| group.all_support(protocol.name));
-        if !fits {
+        if !is_compatible {
             return Err(refused(ClassicGroupError::Protocols));
         }
         let generated_id = join.member_id.is_empty().then(|| generate_member_id(random));
@@ -96,9 +96,9 @@ impl ConsumerGroupMut<'_> {
             _ => ClassicGroupError::Coordinator { code: ErrorCode::UnknownServerError },
         };
         let generation = self.group.epoch();
-        let downgrades = matches!(sender, Sender::Replaces(it) if self.downgrades_with(it));
+        let downgrades = matches!(sender, Sender::Replaces(it) if self.rejoin_downgrades(it));
         let updated = |before: Option<&MemberMetadata>| {
-            Some(classic_metadata(before, join, &subscription)).filter(|now| before != Some(now))
+            Some(classic_metadata(before, join, &subscription)).filter(|new| before != Some(new))
         };
         let update = self.update_metadata(request, sender, member_id, true, updated);
         let update = update.map_err(failed)?;
@@ -138,15 +138,14 @@ impl ConsumerGroupMut<'_> {
         Ok(JoinOutcome::Respond(event.into()))
     }
 
-    /// Whether the group is downgraded if this member rejoins with the classic protocol.
-    fn downgrades_with(&self, key: MemberKey) -> bool {
+    /// Whether the group is downgraded if this static member rejoins with the classic protocol.
+    fn rejoin_downgrades(&self, key: MemberKey) -> bool {
         self.group.member(key).is_some_and(|member| member.metadata().classic.is_none())
             && self.group.classic_members() + 1 == self.group.len()
             && self.may_downgrade(self.group.len())
     }
 
-    /// `SyncGroup`: the member receives its assigned partitions. The request's own assignments are
-    /// ignored.
+    /// `SyncGroup`: returns the member's assigned partitions. Ignores the request's assignments.
     pub(in crate::group) fn sync_classic_member(
         &mut self,
         request: RequestId,
@@ -157,10 +156,10 @@ impl ConsumerGroupMut<'_> {
         let member = group.member(key).ok_or(unknown)?;
         let classic = member.metadata().classic.as_ref().ok_or(unknown)?;
         let first = classic.protocols.first().ok_or(unknown)?;
-        // Deviation: a member that joined before the upgrade sends the protocol that its classic
-        // group had selected. Kafka fails fatally unless that is the member's first protocol.
-        let has_joined_here = member.timers.get(TimeoutKind::Sync).is_some();
-        let accepted = if has_joined_here { 1 } else { classic.protocols.len() };
+        // Deviation: a member that joined before the upgrade sends its classic group's protocol.
+        // Kafka returns a fatal error unless that is the member's first protocol.
+        let has_rejoined = member.timers.get(TimeoutKind::Sync).is_some();
+        let accepted = if has_rejoined { 1 } else { classic.protocols.len() };
         let is_accepted =
             |name| classic.protocols.iter().take(accepted).any(|it| &*it.name == name);
         if sync.protocol_type.is_some_and(|it| it != CONSUMER)

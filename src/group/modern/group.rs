@@ -20,7 +20,7 @@ use crate::time::Timestamp;
 /// The group epoch and the assignment epoch until a record sets them.
 pub(in crate::group) const FIRST_EPOCH: i32 = 1;
 
-/// The value of a record of the group, or its tombstone.
+/// A change to a group: the value of one of its records, or that record's tombstone.
 #[derive(Clone, Debug)]
 pub(in crate::group) enum Change<'a, K: GroupType> {
     Group(K::Record),
@@ -32,7 +32,7 @@ pub(in crate::group) enum Change<'a, K: GroupType> {
 }
 
 impl<K: GroupType> Change<'_, K> {
-    /// Adds the record of this change.
+    /// Encodes the record of this change, and appends it to `records`.
     pub(in crate::group) fn put(&self, group_id: &str, records: &mut Records) {
         let written = K::encode(self, group_id, records);
         debug_assert!(written.is_ok(), "requests with such long strings are refused");
@@ -44,7 +44,7 @@ impl<K: GroupType> Change<'_, K> {
 pub(in crate::group) enum UndoEntry<K: GroupType> {
     Group(K::Record),
     TargetMetadata(i32, Timestamp),
-    /// The member with this key is new.
+    /// The change created the member with this key.
     MemberAdded(MemberKey),
     Member(MemberKey, MemberField<K>),
     /// The change deleted the member's last record, and with it the member's entry.
@@ -169,8 +169,8 @@ impl<K: GroupType> Member<K> {
 pub(in crate::group) struct ModernGroup<K: GroupType> {
     /// The group epoch and metadata hash, set by a [record](GroupType::Record) of the group type.
     pub(in crate::group) metadata: GroupMetadata,
-    /// The state that is specific to consumer groups or to streams groups.
-    pub(in crate::group) specific: K,
+    /// The state of the group type: of a consumer group or of a streams group.
+    pub(in crate::group) typed: K,
     /// When the last member left, or when the group was loaded empty. Not persisted.
     pub(in crate::group) empty_since: Option<Timestamp>,
     assignment_epoch: i32,
@@ -195,7 +195,7 @@ impl<K: GroupType> HeapSize for ModernGroup<K> {
             + heap::array::<MemberKey>(self.order.capacity())
             + heap::tree::<(Box<str>, MemberKey)>(0)
             + self.member_bytes
-            + self.specific.heap_size()
+            + self.typed.heap_size()
     }
 }
 
@@ -203,7 +203,7 @@ impl<K: GroupType> ModernGroup<K> {
     pub(in crate::group) fn new(hash_seed: u64) -> Self {
         Self {
             metadata: GroupMetadata::new(FIRST_EPOCH, MetadataHash::NONE),
-            specific: K::new(hash_seed),
+            typed: K::new(hash_seed),
             empty_since: None,
             assignment_epoch: FIRST_EPOCH,
             assignment_time: Timestamp::default(),
@@ -334,9 +334,9 @@ impl<K: GroupType> ModernGroup<K> {
             Change::Assignment(id, assignment) => self.change_member(id, |member| {
                 let before = member.assignment().epoch();
                 MemberField::Assignment(assignment.map(|assignment| {
-                    let has_moved = assignment.epoch() != before;
+                    let is_new_epoch = assignment.epoch() != before;
                     let earlier_epoch =
-                        if has_moved { Some(before) } else { member.earlier_epoch() };
+                        if is_new_epoch { Some(before) } else { member.earlier_epoch() };
                     AssignmentState { assignment, earlier_epoch }
                 }))
             }),
@@ -416,18 +416,18 @@ impl<K: GroupType> ModernGroup<K> {
                 if let Some(id) = instance_id.filter(|&id| self.instances.get(id) != Some(&key)) {
                     self.instances.insert(id.into(), key);
                 }
-                self.specific.metadata_changed(member, &former);
+                self.typed.metadata_changed(member, &former);
                 MemberField::Metadata(had_metadata.then(|| Box::new(former)))
             }
             MemberField::Target(target) => {
                 let former = mem::replace(&mut member.target, target);
-                self.specific.target_changed(member, former.as_ref());
+                self.typed.target_changed(member, former.as_ref());
                 MemberField::Target(former)
             }
             MemberField::Assignment(current) => {
                 let former = mem::replace(&mut member.current, current);
                 let assignment = AssignmentState::or_blank(former.as_ref());
-                self.specific.assignment_changed(member, assignment);
+                self.typed.assignment_changed(member, assignment);
                 MemberField::Assignment(former)
             }
         };

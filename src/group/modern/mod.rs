@@ -44,7 +44,7 @@ pub(super) trait GroupType: Clone + fmt::Debug + HeapSize {
     /// Applies a record. Returns the record that rolls it back.
     fn apply(group: &mut ModernGroup<Self>, record: Self::Record) -> Self::Record;
 
-    /// Adds the record of a change.
+    /// Encodes the record of a change, and appends it to `records`.
     ///
     /// # Errors
     /// [`TextTooLong`]. Nothing was added.
@@ -116,7 +116,7 @@ pub(super) trait AssignmentRecord: Clone + fmt::Debug + HeapSize + 'static {
 
     fn epoch(&self) -> i32;
 
-    fn former_epoch(&self) -> i32;
+    fn previous_epoch(&self) -> i32;
 
     /// The assignment that a rejoining static member inherits: this assignment, at member epoch 0.
     fn for_replacement(&self) -> Self;

@@ -12,7 +12,7 @@ pub(in crate::group) enum TimeoutKind {
     Session,
     /// The rebalance timeout: the member has not revoked its partitions.
     Rebalance,
-    /// The join timeout: a classic member of a consumer group has not re-joined.
+    /// The join timeout: a classic member of a consumer group has not rejoined.
     Join,
     /// The sync timeout: a classic member of a consumer group has joined but sent no `SyncGroup`.
     Sync,
@@ -36,7 +36,7 @@ impl TimerKey {
     }
 }
 
-/// A deadline. Equal times are ordered by when they were set.
+/// A deadline. Deadlines with equal times are ordered by when they were set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Deadline {
     at: Monotonic,
@@ -49,12 +49,12 @@ impl Deadline {
     }
 }
 
-/// A running timer. Its owner stores it, so that postponing it only updates a field and leaves the
-/// queue alone.
+/// A running timer. The group or member stores it, so that postponing the timer only updates a
+/// field, and does not touch the queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Timer {
     due: Deadline,
-    /// Its key in the queue: never later than `due`.
+    /// The timer's key in the queue: never later than `due`.
     queued: Deadline,
 }
 
@@ -118,19 +118,19 @@ impl<K: Copy> Timers<K> {
     }
 
     /// Returns the earliest expired timer, which stays set until it is cancelled. `find` looks up a
-    /// timer in `holder` by its key.
+    /// timer in `owners` by its key.
     pub(crate) fn first_due<H: ?Sized>(
         &mut self,
         now: Monotonic,
-        holder: &mut H,
+        owners: &mut H,
         find: fn(&mut H, K) -> Option<&mut Option<Timer>>,
     ) -> Option<(Deadline, K)> {
         while let Some((&queued, &key)) =
             self.queue.first_key_value().filter(|(due, _)| due.at <= now)
         {
-            let held =
-                find(holder, key).and_then(Option::as_mut).filter(|timer| timer.queued == queued);
-            match held {
+            let current =
+                find(owners, key).and_then(Option::as_mut).filter(|timer| timer.queued == queued);
+            match current {
                 Some(timer) if timer.due == queued => return Some((queued, key)),
                 Some(timer) => {
                     timer.queued = timer.due;
@@ -143,7 +143,7 @@ impl<K: Copy> Timers<K> {
         None
     }
 
-    /// Returns the owners of the queued timers. Some may have been removed, or appear twice.
+    /// Returns the keys of the queued timers. A key may be stale, or appear twice.
     pub(crate) fn keys(&self) -> impl Iterator<Item = K> {
         self.queue.values().copied()
     }
@@ -164,24 +164,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn timers_end_by_deadline_and_then_in_the_order_in_which_they_were_set() {
+    fn timers_fire_by_deadline_and_then_in_the_order_in_which_they_were_set() {
         let at = Monotonic::from_millis;
         let mut timers = Timers::new();
-        let mut held = [None; 4];
+        let mut slots = [None; 4];
         for (key, ms) in [(0, 20), (1, 10), (2, 10), (3, 5), (1, 10), (0, 10), (3, 30)] {
-            timers.set(&mut held[key], key, at(ms));
+            timers.set(&mut slots[key], key, at(ms));
         }
-        timers.cancel(&mut held[2]);
-        let mut ended = alloc::vec::Vec::new();
+        timers.cancel(&mut slots[2]);
+        let mut fired = alloc::vec::Vec::new();
         for ms in [9, 10, 10, 10, 29, 30] {
             assert!(timers.next().is_none_or(|next| next <= at(30)));
-            let due = timers.first_due(at(ms), &mut held, |held, key| held.get_mut(key));
+            let due = timers.first_due(at(ms), &mut slots, |slots, key| slots.get_mut(key));
             if let Some((_, key)) = due {
-                timers.cancel(&mut held[key]);
-                ended.push((ms, key));
+                timers.cancel(&mut slots[key]);
+                fired.push((ms, key));
             }
         }
-        assert_eq!(ended, [(10, 1), (10, 0), (30, 3)]);
+        assert_eq!(fired, [(10, 1), (10, 0), (30, 3)]);
         assert_eq!(timers.next(), None);
     }
 }

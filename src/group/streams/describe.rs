@@ -21,11 +21,11 @@ use crate::time::Monotonic;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum StreamsGroupState {
-    /// It has no members.
+    /// The group has no members.
     Empty,
-    /// Topics of its topology are missing, or incorrectly partitioned.
+    /// Topics of the group's topology are missing, or incorrectly partitioned.
     NotReady,
-    /// It needs a new target assignment.
+    /// The group needs a new target assignment.
     Assigning,
     /// Members are converging to the target assignment.
     Reconciling,
@@ -34,7 +34,7 @@ pub enum StreamsGroupState {
 }
 
 impl StreamsGroupState {
-    /// Its name, as `StreamsGroupDescribe` and `ListGroups` return it.
+    /// The state's name, as `StreamsGroupDescribe` and `ListGroups` return it.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Empty => "Empty",
@@ -64,11 +64,11 @@ pub struct StreamsGroupDescription {
     pub assignment_epoch: i32,
     /// The name of the group's assignor.
     pub assignor: Box<str>,
-    /// Its topology, with subtopologies sorted by id and topics by name, and without copartition
+    /// The topology, with subtopologies sorted by id and topics by name, and without copartition
     /// groups. Once the topology is ready, internal topics have their partition counts. If a
-    /// damaged log has no topology, this is empty and has epoch -1.
+    /// corrupt log has no topology, this is empty and has epoch -1.
     pub topology: StreamsTopology,
-    /// Its members, sorted by id.
+    /// The members, sorted by member id.
     pub members: Vec<StreamsMemberDescription>,
     /// The epochs that decide whether the plugin is called for the description of the topology.
     pub topology_epochs: TopologyEpochs,
@@ -82,33 +82,33 @@ pub struct StreamsGroupDescription {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StreamsMemberDescription {
-    /// Its id.
+    /// The member id.
     pub member_id: Box<str>,
     /// The member epoch; -2 for a static member that has left temporarily.
     pub epoch: i32,
     /// The instance id of a static member.
     pub instance_id: Option<String>,
-    /// Its rack.
+    /// The member's `client.rack`.
     pub rack_id: Option<String>,
-    /// The client id of its requests.
+    /// The member's `client.id`.
     pub client_id: String,
     /// The client host.
     pub client_host: String,
-    /// The epoch of the topology that it has joined with.
+    /// The epoch of the topology that the member joined with.
     pub topology_epoch: i32,
     /// The process id, which identifies the application instance that the member is a thread of.
     pub process_id: String,
-    /// Where its process serves interactive queries.
+    /// The endpoint for interactive queries: the member's `application.server`.
     pub user_endpoint: Option<Endpoint>,
     /// The client tags, sorted by key.
     pub client_tags: Vec<(String, String)>,
-    /// The task offsets that it has last sent to this coordinator, by task.
+    /// The task offsets that the member last sent to this coordinator, sorted by task.
     pub task_offsets: SharedList<(Task, i64)>,
-    /// The task end offsets that it has last sent to this coordinator, by task.
+    /// The task end offsets that the member last sent to this coordinator, sorted by task.
     pub task_end_offsets: SharedList<(Task, i64)>,
-    /// Its current assignment, without tasks pending revocation.
+    /// The member's current assignment, without tasks pending revocation.
     pub assignment: Tasks,
-    /// Its target assignment.
+    /// The member's target assignment.
     pub target: Tasks,
 }
 
@@ -133,7 +133,7 @@ impl StreamsGroup {
     }
 
     fn subtopologies(&self) -> Vec<Subtopology> {
-        let configuration = self.specific.soft.configuration.as_ref();
+        let configuration = self.typed.soft.configuration.as_ref();
         let configured = configuration.and_then(|it| it.topology.as_ref().ok());
         let counts =
             configured.filter(|it| it.is_ready()).map_or(&[][..], |it| &it.internal_topics);
@@ -155,7 +155,7 @@ impl StreamsGroup {
             topics
         };
         let subtopologies =
-            self.specific.topology.iter().flat_map(|topology| by_id(&topology.value));
+            self.typed.topology.iter().flat_map(|topology| by_id(&topology.value));
         let described = subtopologies.map(|subtopology| Subtopology {
             id: subtopology.id.clone(),
             source_topics: names(&subtopology.source_topics),
@@ -169,7 +169,7 @@ impl StreamsGroup {
 
     fn describe_member(&self, member: &Member<Streams>) -> StreamsMemberDescription {
         let metadata = member.metadata().clone();
-        let offsets = self.specific.soft.task_offsets(member.id()).cloned().unwrap_or_default();
+        let offsets = self.typed.soft.task_offsets(member.id()).cloned().unwrap_or_default();
         StreamsMemberDescription {
             member_id: member.id().into(),
             epoch: member.assignment().epoch,
@@ -189,7 +189,7 @@ impl StreamsGroup {
     }
 }
 
-/// A streams group as it is now, committed or not.
+/// The latest state of a streams group, committed or not, for tests.
 #[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -218,7 +218,7 @@ impl InspectedStreamsGroup {
             session: member.timers.get(TimeoutKind::Session).map(Timer::at),
             rebalance: member.timers.get(TimeoutKind::Rebalance).map(Timer::at),
         });
-        let delay = group.specific.initial_delay.as_ref().map(Timer::at);
+        let delay = group.typed.initial_delay.as_ref().map(Timer::at);
         Self { description: group.describe(config), delay, members: members.collect() }
     }
 }

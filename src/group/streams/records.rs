@@ -79,9 +79,9 @@ fn read_current(value: CurrentValue) -> CurrentTasks {
     }
 }
 
-/// Reads the active, standby and warm-up tasks. `since` is the assignment epoch of tasks whose
+/// Reads the active, standby and warm-up tasks. `fallback` is the assignment epoch of tasks whose
 /// record has none.
-fn read(lists: [Vec<TaskIds>; 3], since: i32) -> OwnedTasks {
+fn read(lists: [Vec<TaskIds>; 3], fallback: i32) -> OwnedTasks {
     let mut all = Vec::new();
     for (role, list) in TaskRole::ALL.into_iter().zip(lists) {
         for TaskIds { subtopology_id, partitions, assignment_epochs } in list {
@@ -89,7 +89,7 @@ fn read(lists: [Vec<TaskIds>; 3], since: i32) -> OwnedTasks {
             let epochs = assignment_epochs.filter(|epochs| epochs.len() == partitions.len());
             let mut epochs = epochs.into_iter().flatten();
             all.extend(partitions.into_iter().map(|partition| {
-                ((role, Task::new(Arc::clone(&id), partition)), epochs.next().unwrap_or(since))
+                ((role, Task::new(Arc::clone(&id), partition)), epochs.next().unwrap_or(fallback))
             }));
         }
     }
@@ -100,7 +100,7 @@ fn read(lists: [Vec<TaskIds>; 3], since: i32) -> OwnedTasks {
     OwnedTasks { tasks: all.into_iter().map(|(task, _)| task).collect(), active_epochs }
 }
 
-/// Adds the record of a change.
+/// Encodes the record of a change, and appends it to `records`.
 pub(super) fn put(
     change: &Change<'_, Streams>,
     group_id: &str,
@@ -158,7 +158,7 @@ fn list(tasks: &[Task], epochs: Option<&[i32]>) -> Vec<TaskIds> {
 }
 
 impl Tasks {
-    /// The memory of its subtopology ids, assuming that each list has its own copies. It exceeds
+    /// The memory of the subtopology ids, assuming that each list has its own copies. This exceeds
     /// the size of their entries in a record.
     pub(super) fn subtopology_bytes(&self) -> usize {
         let entries =
@@ -208,7 +208,7 @@ impl AssignmentRecord for CurrentTasks {
         self.epoch
     }
 
-    fn former_epoch(&self) -> i32 {
+    fn previous_epoch(&self) -> i32 {
         self.previous_epoch
     }
 

@@ -32,12 +32,12 @@ pub(super) fn assign(group: &TaskGroupSpec<'_>) -> Result<TaskAssignment, Assign
 struct Task {
     id: TaskId,
     is_stateful: bool,
-    /// The member that has it as an active task. If several members do, the last of them.
+    /// The member that has this task as an active task. If several members do, the last one.
     previous_owner: Option<usize>,
-    /// Its range in `Sticky::candidates`.
+    /// The task's range in `Sticky::candidates`.
     candidates: Range<usize>,
     owner: Option<usize>,
-    /// Its range in `Sticky::standbys` after `keep_standbys`.
+    /// The task's range in `Sticky::standbys` after `keep_standbys`.
     kept_standbys: Range<usize>,
     missing_standbys: u32,
 }
@@ -62,8 +62,8 @@ struct Sticky {
     loads: Loads,
     active_quota: Quota,
     total_quota: Quota,
-    /// For each process, a task that it has. Standbys are assigned task by task, and every process
-    /// that has the current task is marked with it.
+    /// For each process, the index of a task that it has. Standbys are assigned task by task, and
+    /// every process that has the current task is marked with that task's index.
     marks: Vec<Option<usize>>,
 }
 
@@ -168,8 +168,8 @@ impl Sticky {
 
     /// Makes the member the task's owner if it is below its quota.
     fn keep_active(&mut self, task: usize, member: Option<usize>) {
-        let has_room = |&member: &usize| self.active_quota.admits(self.loads.counts[member]);
-        if let Some(member) = member.filter(has_room) {
+        let is_below_quota = |&member: &usize| self.active_quota.admits(self.loads.counts[member]);
+        if let Some(member) = member.filter(is_below_quota) {
             self.tasks[task].owner = Some(member);
             self.loads.add_to_member(member);
             self.active_quota.record(self.loads.counts[member]);
@@ -211,7 +211,7 @@ impl Sticky {
         self.total_quota.record(self.loads.counts[member]);
     }
 
-    /// Assigns standbys to members that have their state.
+    /// Assigns each standby to a member that already has the task's state, if there is one.
     fn keep_standbys(&mut self, by_partition: &[usize], replicas: u32) {
         for &task in by_partition.iter().rev() {
             if !self.tasks[task].is_stateful {
@@ -232,9 +232,9 @@ impl Sticky {
     }
 
     fn standby_with_state(&self, task: usize) -> Option<usize> {
-        let has_room = |&member: &usize| self.total_quota.admits(self.loads.counts[member]);
+        let is_below_quota = |&member: &usize| self.total_quota.admits(self.loads.counts[member]);
         let previous = self.tasks[task].previous_owner.filter(|&it| !self.is_marked(it, task));
-        previous.filter(has_room).or_else(|| self.best_candidate(task).filter(has_room))
+        previous.filter(is_below_quota).or_else(|| self.best_candidate(task).filter(is_below_quota))
     }
 
     /// Assigns the missing standbys to the least loaded processes that do not have their task.
