@@ -143,10 +143,7 @@ impl Broker {
         };
         let is_requested =
             self.manager.heartbeat(&heartbeat, &self.log, &mut self.random, self.now);
-        self.row(
-            event,
-            if is_requested { "requests the description" } else { "requests nothing" },
-        );
+        self.row(event, if is_requested { "requests the description" } else { "requests nothing" });
     }
 
     fn push(&mut self, event: &str) {

@@ -10,6 +10,8 @@
     reason = "a test has the standard library, and may fail by panicking"
 )]
 
+#[path = "house/call_paths.rs"]
+mod call_paths;
 #[path = "house/deviations.rs"]
 mod deviations;
 #[path = "house/diagram.rs"]
@@ -18,8 +20,6 @@ mod diagram;
 mod group_imports;
 #[path = "house/pictures.rs"]
 mod pictures;
-#[path = "house/call_paths.rs"]
-mod call_paths;
 
 use kafka_coordination::fetch::{
     CacheConfig, CacheStats, FetchAnswer, FetchCache, FetchContext, FetchPartition, FetchRequest,
@@ -207,7 +207,12 @@ fn std_is_only_used_with_the_std_feature() {
     for (path, contents) in source() {
         // All of `wire` is gated by a feature that enables `std`.
         if !path.starts_with("wire") {
-            assert_eq!(ungated_std(&contents), Vec::<usize>::new(), "lines of src/{}", path.display());
+            assert_eq!(
+                ungated_std(&contents),
+                Vec::<usize>::new(),
+                "lines of src/{}",
+                path.display()
+            );
         }
     }
 }

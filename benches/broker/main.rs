@@ -16,12 +16,16 @@ mod steady;
 
 use core::hint::black_box;
 use kafka_coordination::producer::{BatchHeader, encode_records};
-use steady::{NOW, commit_on_broker_layer, commit_on_state_machines, produce_on_broker_layer, produce_on_state_machines};
+use steady::{
+    NOW, commit_on_broker_layer, commit_on_state_machines, produce_on_broker_layer,
+    produce_on_state_machines,
+};
 
 fn main() {
     let mut criterion = ratio::criterion();
     for records in [1, 100] {
-        let (machines, layer) = (produce_on_state_machines(records), produce_on_broker_layer(records));
+        let (machines, layer) =
+            (produce_on_state_machines(records), produce_on_broker_layer(records));
         let name = format!("produce/a batch of {records}");
         ratio::paired(&mut criterion, &name, black_boxed(machines), black_boxed(layer));
     }

@@ -31,7 +31,8 @@ pub(crate) fn bench(criterion: &mut Criterion) {
                 );
             },
             || {
-                let response = black_box(host.heartbeat(&requests[next_index(&mut case_cursor, members)]));
+                let response =
+                    black_box(host.heartbeat(&requests[next_index(&mut case_cursor, members)]));
                 assert!(response.is_ok_and(|response| response.tasks.is_none()));
             },
         );

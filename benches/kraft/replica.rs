@@ -50,7 +50,8 @@ fn events() {
     }
     let seconds = start.elapsed().as_secs_f64();
     let events = cluster.events - before;
-    let (per_batch, total) = (events / u64::from(BATCHES), u32::try_from(events).expect("the count fits in u32"));
+    let (per_batch, total) =
+        (events / u64::from(BATCHES), u32::try_from(events).expect("the count fits in u32"));
     let million = f64::from(total) / seconds / 1e6;
     println!("figure {name}: {million:.2} million a second, {per_batch} a batch");
 }

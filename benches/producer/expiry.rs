@@ -91,6 +91,8 @@ fn loaded(producers: i64) -> ProducerStates {
         coordinator_epoch: -1,
         current_txn_first_offset: -1,
     });
-    states.load_snapshot(i64::MAX, entries, Timestamp::from_millis(LAST_TIMESTAMP)).expect("valid entries");
+    states
+        .load_snapshot(i64::MAX, entries, Timestamp::from_millis(LAST_TIMESTAMP))
+        .expect("valid entries");
     states
 }

@@ -54,10 +54,12 @@ impl Broker {
         let cache = Arc::new(MetadataCache::new(node));
 
         let producers = args.static_config().producers()?.with_hash_seed(random.next_u64());
-        let logs = Arc::new(LogManager::new(&limits, store.clone(), args.is_clustered(), producers));
+        let logs =
+            Arc::new(LogManager::new(&limits, store.clone(), args.is_clustered(), producers));
         let mut config = args.static_config().replication();
         let half_pool = i32::try_from(limits.pool / 2).unwrap_or(i32::MAX);
-        config.replica_fetch_response_max_bytes = config.replica_fetch_response_max_bytes.min(half_pool);
+        config.replica_fetch_response_max_bytes =
+            config.replica_fetch_response_max_bytes.min(half_pool);
         let replication =
             Replication::new(config, cache.node.id, random.next_u64(), clock.monotonic())?;
         let replicas =

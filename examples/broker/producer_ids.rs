@@ -58,7 +58,11 @@ impl ProducerIds {
     }
 }
 
-fn report_allocation(ids: &mut producer::ProducerIds, block: Option<ProducerIdBlock>, now: Monotonic) {
+fn report_allocation(
+    ids: &mut producer::ProducerIds,
+    block: Option<ProducerIdBlock>,
+    now: Monotonic,
+) {
     match block {
         Some(block) => ids.granted(block, now),
         None => ids.refused(now),

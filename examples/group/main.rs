@@ -122,7 +122,8 @@ fn main() {
             next => {
                 let consumer: &mut Consumer = &mut consumers[next - 2];
                 consumer.leave(&mut host);
-                (consumer.uses_consumer_protocol, consumer.member_id) = (true, format!("next-{next}"));
+                (consumer.uses_consumer_protocol, consumer.member_id) =
+                    (true, format!("next-{next}"));
             }
         }
         for _ in 0..20 {

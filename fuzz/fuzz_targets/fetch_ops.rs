@@ -24,8 +24,11 @@ fuzz_target!(|input: &[u8]| {
         let operations: Vec<_> = chunks.map(|chunk| generate(&strategy, chunk)).collect();
         model::differential::run_and_compare(&setup, &operations).map_err(|error| error.to_string())
     } else {
-        let topics =
-            if comparison % 3 == 1 { model::tracking::FEW_TOPICS } else { model::tracking::TOPICS.len() };
+        let topics = if comparison % 3 == 1 {
+            model::tracking::FEW_TOPICS
+        } else {
+            model::tracking::TOPICS.len()
+        };
         let strategy = model::tracking::fetcher::timed_operation(topics);
         let operations: Vec<_> = chunks.map(|chunk| generate(&strategy, chunk)).collect();
         model::tracking::CachePair::new(None).run(&operations)

@@ -231,7 +231,8 @@ fn run(mut input: Input<'_>) {
             }
             3 | 4 => {
                 let assignment = Bytes::from_static(input.choose(&METADATA));
-                let member_assignment = MemberAssignment { member_id: &member, assignment: &assignment };
+                let member_assignment =
+                    MemberAssignment { member_id: &member, assignment: &assignment };
                 let sync = SyncGroup {
                     group_id,
                     member_id: &member,
@@ -255,7 +256,8 @@ fn run(mut input: Input<'_>) {
             }
             7..=10 => {
                 let partition_indexes = [input.number() as i32, input.number() as i32];
-                let owned = [(TopicId::from_u128(u128::from(input.byte() % 4)), &partition_indexes[..])];
+                let owned =
+                    [(TopicId::from_u128(u128::from(input.byte() % 4)), &partition_indexes[..])];
                 let text = input.choose(&["x.*", ""]);
                 let expression = TopicExpression { text, compiles: input.byte() % 4 != 0 };
                 let heartbeat = ConsumerHeartbeat {

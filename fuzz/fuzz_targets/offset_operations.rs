@@ -102,12 +102,17 @@ fn run(mut input: Input<'_>) {
                     leader_epoch: Some(input.number() as i32),
                     metadata: ["", "é", "long"][usize::from(input.byte() % 3)],
                 };
-                let partition_offsets: Vec<_> = (0..input.byte() % 5).map(|_| partition_offset(&mut input)).collect();
+                let partition_offsets: Vec<_> =
+                    (0..input.byte() % 5).map(|_| partition_offset(&mut input)).collect();
                 let (version, epoch) = (i16::from(input.byte() % 12), input.number() as i32);
                 let caller = Caller { version, member_id: "", instance_id: None, epoch };
                 let retention_ms = Some(input.number());
-                let commit =
-                    CommitOffsets { group_id: group, caller, retention_ms, offsets: &partition_offsets };
+                let commit = CommitOffsets {
+                    group_id: group,
+                    caller,
+                    retention_ms,
+                    offsets: &partition_offsets,
+                };
                 if kind == 0 {
                     offsets.stage(request, producer, &commit, view, now, time);
                 } else {
@@ -130,7 +135,8 @@ fn run(mut input: Input<'_>) {
             }
             6 => {
                 waiting.insert(requests);
-                let partition_offsets = [("x", input.number() as i32), ("y", input.number() as i32)];
+                let partition_offsets =
+                    [("x", input.number() as i32), ("y", input.number() as i32)];
                 offsets.delete(request, group, &partition_offsets, view, now, time);
             }
             7 => {

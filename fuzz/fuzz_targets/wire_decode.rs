@@ -67,7 +67,9 @@ fuzz_target!(|input: &[u8]| {
         }
         Decoder::Streams => {
             let mut decoded = None;
-            check_memory_bound([&start, rest].concat(), |bytes| decoded = streams::decode_request(bytes).ok());
+            check_memory_bound([&start, rest].concat(), |bytes| {
+                decoded = streams::decode_request(bytes).ok()
+            });
             if let Some((header, request)) = decoded {
                 let mut bytes = BytesMut::new();
                 let (preamble, error_response) = (
@@ -89,7 +91,8 @@ fn table() -> Vec<(Decoder, i16, RangeInclusive<i16>)> {
         keys().filter_map(|key| Some((Decoder::Response, key, supported_response_versions(key)?)));
     let quorum_requests =
         served_versions().map(|(key, versions)| (Decoder::QuorumRequest, key, versions));
-    let quorum_responses = served_versions().map(|(key, versions)| (Decoder::QuorumResponse, key, versions));
+    let quorum_responses =
+        served_versions().map(|(key, versions)| (Decoder::QuorumResponse, key, versions));
     let batches = [(Decoder::Batches, 0, 0..=0)];
     let streams = StreamsApi::ALL.iter().map(|&api| (Decoder::Streams, api as i16, api.versions()));
     requests

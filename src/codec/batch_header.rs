@@ -181,7 +181,9 @@ impl BatchHeader {
             _ => 1..=usize::MAX,
         };
         let is_within_offset_range = i64::from(count) <= i64::from(last_offset_delta) + 1;
-        if is_within_offset_range && usize::try_from(count).is_ok_and(|count| valid_counts.contains(&count)) {
+        if is_within_offset_range
+            && usize::try_from(count).is_ok_and(|count| valid_counts.contains(&count))
+        {
             return Ok(());
         }
         Err(RecordBatchError::Count { count, last_offset_delta, bytes })

@@ -335,13 +335,18 @@ mod tests {
     fn every_free_session_id_is_found_with_a_constant_generator() {
         for sample in [0, 1, 2, 3, u32::MAX] {
             let mut taken = Vec::new();
-            while let Some(id) = new_session_id(5..8, &mut ConstantRandom(sample), |id| taken.contains(&id)) {
+            while let Some(id) =
+                new_session_id(5..8, &mut ConstantRandom(sample), |id| taken.contains(&id))
+            {
                 taken.push(id);
             }
             taken.sort_unstable();
             assert_eq!(taken, [5, 6, 7], "{sample}");
             taken.remove(1);
-            assert_eq!(new_session_id(5..8, &mut ConstantRandom(sample), |id| taken.contains(&id)), Some(6));
+            assert_eq!(
+                new_session_id(5..8, &mut ConstantRandom(sample), |id| taken.contains(&id)),
+                Some(6)
+            );
         }
     }
 }

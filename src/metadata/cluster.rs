@@ -2,9 +2,9 @@
 
 use super::delta::{Change, ChangedTopic, ImageChanges, ImageDelta, ImageError};
 use super::image::{MetadataImage, Partitions, TopicView};
-use super::names::TopicNames;
 #[cfg(not(feature = "cluster"))]
 use super::minimal::{BrokerRegistration, PartitionRegistration};
+use super::names::TopicNames;
 #[cfg(feature = "cluster")]
 use super::{BrokerRegistration, PartitionRegistration, queries::ClusterState};
 use crate::topic::{TopicId, TopicName};
@@ -507,7 +507,10 @@ mod tests {
             apply_error(|d| d.register_broker(-1, None)),
             ImageError::NegativeBrokerId { broker: -1 }
         );
-        assert_eq!(apply_error(|d| d.unregister_broker(3)), ImageError::UnknownBroker { broker: 3 });
+        assert_eq!(
+            apply_error(|d| d.unregister_broker(3)),
+            ImageError::UnknownBroker { broker: 3 }
+        );
     }
 
     #[test]

@@ -217,7 +217,8 @@ impl PartitionRegistration {
             leader_epoch: 0,
             partition_epoch: 0,
             is_recovering: false,
-            lists: ReplicaLists { replicas: list, isr: list, ..ReplicaLists::default() }.to_stored(),
+            lists: ReplicaLists { replicas: list, isr: list, ..ReplicaLists::default() }
+                .to_stored(),
         }
     }
 

@@ -90,13 +90,15 @@ impl<'a> FetchPartitions<'a> {
         keys: impl Iterator<Item = &'a PartitionKey>,
     ) -> impl Iterator<Item = FetchPosition<'a>> {
         let partitions = keys.filter_map(|key| self.partitions.get(*key));
-        partitions.filter(|partition| partition.is_ready_for_fetch()).map(|partition| FetchPosition {
-            id: partition.id,
-            topic: &partition.topic,
-            fetch_offset: partition.log.end_offset(),
-            log_start_offset: partition.log.start_offset(),
-            current_leader_epoch: partition.leader_epoch,
-            last_fetched_epoch: partition.log.epochs().latest().map(|entry| entry.epoch),
+        partitions.filter(|partition| partition.is_ready_for_fetch()).map(|partition| {
+            FetchPosition {
+                id: partition.id,
+                topic: &partition.topic,
+                fetch_offset: partition.log.end_offset(),
+                log_start_offset: partition.log.start_offset(),
+                current_leader_epoch: partition.leader_epoch,
+                last_fetched_epoch: partition.log.epochs().latest().map(|entry| entry.epoch),
+            }
         })
     }
 }
@@ -342,7 +344,9 @@ impl ReplicaManager {
         let partition_keys: Vec<_> =
             fetcher.iter().flat_map(|it| &it.partition_keys).copied().collect();
         for key in partition_keys {
-            if let Some(partition) = self.partitions.get_mut(key).filter(|it| it.is_ready_for_fetch()) {
+            if let Some(partition) =
+                self.partitions.get_mut(key).filter(|it| it.is_ready_for_fetch())
+            {
                 partition.back_off(&mut self.cx, now);
             }
         }

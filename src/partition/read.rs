@@ -172,7 +172,8 @@ impl ReplicaManager {
         let partition =
             self.checked_partition(key, fetch.current_leader_epoch, fetch.rack.is_none())?;
         let is_rack_aware = self.cx.config.replica_selector == ReplicaSelector::RackAware;
-        let rack = fetch.rack.filter(|rack| is_rack_aware && partition.is_leader() && !rack.is_empty());
+        let rack =
+            fetch.rack.filter(|rack| is_rack_aware && partition.is_leader() && !rack.is_empty());
         let preferred =
             rack.and_then(|rack| self.select_read_replica(rack, partition, fetch.fetch_offset));
         let data = if let Some(replica_id) = preferred {

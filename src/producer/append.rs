@@ -8,9 +8,9 @@ use hashbrown::HashMap;
 
 use super::batch::{Content, EndMarker, MarkerKind, Origin, Position, ProducerBatch};
 use super::entry::{ProducerEntry, TransactionChange};
-use super::validation::{ProducerAppendError, ProducerVerdict};
 use super::states::ProducerStates;
 use super::transactions::{CompletedTransaction, OngoingTransaction};
+use super::validation::{ProducerAppendError, ProducerVerdict};
 use super::verification::Guard;
 use crate::time::Timestamp;
 use crate::transaction_version::TransactionVersion;

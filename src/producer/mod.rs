@@ -224,13 +224,13 @@ mod expiry;
 mod export;
 mod ids;
 mod index;
-mod validation;
 mod recovery;
 mod snapshot;
 mod stats;
-mod transaction_support;
 mod table;
+mod transaction_support;
 mod transactions;
+mod validation;
 mod verification;
 
 pub use crate::codec::{
@@ -249,9 +249,6 @@ pub use entry::{
 };
 pub use export::{ExportedProducers, ProducerRow, ProducerStateError};
 pub use ids::{InvalidProducerIdBlock, ProducerIdBlock, ProducerIds};
-pub use validation::{
-    Circumstances, FirstSequence, ProducerAppendError, ProducerVerdict, Verify, judge,
-};
 pub use recovery::{
     MissingSnapshots, ProducerLoadError, Rebuild, RebuildStep, ReloadFrom, Snapshots, Truncation,
 };
@@ -264,6 +261,9 @@ pub use stats::ProducerStats;
 pub use transaction_support::TransactionSupport;
 pub use transactions::{
     CompletedTransaction, OngoingTransaction, UnreplicatedTransaction, UnstableOffset,
+};
+pub use validation::{
+    Circumstances, FirstSequence, ProducerAppendError, ProducerVerdict, Verify, judge,
 };
 pub use verification::{EpochBump, Guard, Verification, VerificationError};
 
@@ -280,14 +280,14 @@ pub use export::ExportedProducers as PartitionState;
 #[deprecated(note = "renamed to `ProducerRow`")]
 pub use export::ProducerRow as ProducerState;
 #[doc(hidden)]
-#[deprecated(note = "renamed to `ProducerAppendError`")]
-pub use validation::ProducerAppendError as AppendError;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `ProducerVerdict`")]
-pub use validation::ProducerVerdict as Verdict;
-#[doc(hidden)]
 #[deprecated(note = "renamed to `ProducerLoadError`")]
 pub use recovery::ProducerLoadError as LoadError;
 #[doc(hidden)]
 #[deprecated(note = "renamed to `ProducerSnapshotError`")]
 pub use snapshot::ProducerSnapshotError as SnapshotError;
+#[doc(hidden)]
+#[deprecated(note = "renamed to `ProducerAppendError`")]
+pub use validation::ProducerAppendError as AppendError;
+#[doc(hidden)]
+#[deprecated(note = "renamed to `ProducerVerdict`")]
+pub use validation::ProducerVerdict as Verdict;

@@ -362,7 +362,8 @@ impl ProducerStates {
         let mut segments: Vec<_> = segments.into_iter().collect();
         sort(&mut segments);
         segments.dedup();
-        let skips_replay = missing == MissingSnapshots::Trust && self.snapshots().latest().is_none();
+        let skips_replay =
+            missing == MissingSnapshots::Trust && self.snapshots().latest().is_none();
         let phase = if skips_replay { Phase::WriteSnapshots(0) } else { Phase::Truncate };
         Rebuild { segments, log_start, log_end, from, must_replay: true, phase }
     }

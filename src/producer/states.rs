@@ -13,12 +13,12 @@ use super::batch::{Origin, ProducerBatch};
 use super::config::{ExpiryTime, ProducerConfig};
 use super::entry::{ProducerEntry, TransactionChange};
 use super::expiry::EvictionHeap;
-use super::validation::{
-    Circumstances, ProducerAppendError, ProducerVerdict, judge, validate_fast_path,
-};
 use super::recovery::Snapshots;
 use super::table::{NEVER_EXPIRES, ProducerTable};
 use super::transactions::{OngoingTransaction, Transactions};
+use super::validation::{
+    Circumstances, ProducerAppendError, ProducerVerdict, judge, validate_fast_path,
+};
 use super::verification::{Verification, Verifications};
 use crate::time::Timestamp;
 

@@ -156,7 +156,8 @@ fn has_unknown_element(filter: &DescribeAclsRequest) -> bool {
 pub fn request_elements(request: &[u8]) -> Result<usize, WireError> {
     let Preamble { api_key, api_version, .. } = Preamble::read(request)?;
     let is_streams = StreamsApi::from_key(api_key).is_some();
-    let check = if is_streams { validation::check_streams_request } else { validation::check_request };
+    let check =
+        if is_streams { validation::check_streams_request } else { validation::check_request };
     Ok(check(request, api_key, api_version)?.elements())
 }
 

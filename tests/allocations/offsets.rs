@@ -19,7 +19,8 @@ fn commit(offsets: &mut Offsets, version: i16, metadata: &str, result: Result<i6
         leader_epoch: None,
         metadata,
     };
-    let partitions: [_; 20] = core::array::from_fn(|partition| offset_to_commit(i32::try_from(partition).unwrap()));
+    let partitions: [_; 20] =
+        core::array::from_fn(|partition| offset_to_commit(i32::try_from(partition).unwrap()));
     // With a generation id this is a member's commit, which fails: the group has no members.
     let epoch = if version == 8 { 3 } else { -1 };
     let caller = Caller { version, member_id: "", instance_id: None, epoch };
@@ -96,7 +97,8 @@ fn an_offset_takes_at_most_48_bytes() {
         let caller = Caller { version: 9, member_id: "", instance_id: None, epoch: -1 };
         for group in 0..10_000 {
             let group_id = &format!("group-{group:06}");
-            let commit = CommitOffsets { group_id, caller, retention_ms: None, offsets: &partitions };
+            let commit =
+                CommitOffsets { group_id, caller, retention_ms: None, offsets: &partitions };
             offsets.commit(RequestId(1), &commit, None, NOW, TIME);
             while let Some(effect) = offsets.poll_effect() {
                 if let OffsetsEffect::Append(write) = effect {

@@ -1,7 +1,7 @@
 //! Steady-state heartbeats of a streams group, and its memory.
 
 use crate::allocations;
-use crate::streams_host::{Host, Thread, minimal_heartbeat, config_without_delays, join, topology};
+use crate::streams_host::{Host, Thread, config_without_delays, join, minimal_heartbeat, topology};
 use kafka_coordination::group::GroupConfig;
 use kafka_coordination::group::streams::{StreamsHeartbeat, TaskOffset};
 use kafka_coordination::metadata::ClusterImage;
@@ -16,7 +16,9 @@ fn a_heartbeat_that_changes_nothing_allocates_nothing() {
                 // The third request asks for the endpoints, which are built only once.
                 let without_endpoints = StreamsHeartbeat { endpoint_epoch: -1, ..*report };
                 host.heartbeat(&without_endpoints).unwrap();
-                for request in [minimal_heartbeat(&thread.id, thread.epoch), *report, without_endpoints] {
+                for request in
+                    [minimal_heartbeat(&thread.id, thread.epoch), *report, without_endpoints]
+                {
                     host.now += 1;
                     let count = allocations(|| {
                         let response = host.heartbeat(&request).unwrap();
@@ -69,8 +71,8 @@ fn assert_estimate(what: &str, host: Host) {
 
 #[test]
 fn streams_groups_take_no_more_than_the_estimate() {
-    let config =
-        GroupConfig::default().with_streams_groups(config_without_delays().with_standby_replicas(1, 2));
+    let config = GroupConfig::default()
+        .with_streams_groups(config_without_delays().with_standby_replicas(1, 2));
     for (what, members, subtopologies, partitions) in
         [("members", 40, 4, 10), ("subtopologies", 3, 200, 2), ("tasks", 2, 1, 2_000)]
     {

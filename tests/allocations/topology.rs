@@ -73,7 +73,12 @@ fn heartbeats_allocate_only_the_first_backoff_window_of_a_group() {
     let mut send_heartbeat = |stored_epochs, ms| {
         allocations(|| {
             for id in &ids {
-                manager.heartbeat(&heartbeat(id, stored_epochs), &uniform_groups, &mut ZeroRandom, at(ms));
+                manager.heartbeat(
+                    &heartbeat(id, stored_epochs),
+                    &uniform_groups,
+                    &mut ZeroRandom,
+                    at(ms),
+                );
             }
         })
     };
@@ -139,7 +144,8 @@ fn a_cleanup_visits_only_eligible_groups() {
 
 #[test]
 fn a_completed_deletion_leaks_no_memory() {
-    let (mut manager, uniform_groups) = (manager(), UniformGroups(Belief::from_record(-2, -1).unwrap()));
+    let (mut manager, uniform_groups) =
+        (manager(), UniformGroups(Belief::from_record(-2, -1).unwrap()));
     let mut delete = |round: usize| {
         manager.delete_groups((0..100).map(|id| format!("{round}-{id}")), &uniform_groups, at(0));
         while let Some(effect) = manager.poll_effect() {
@@ -149,7 +155,13 @@ fn a_completed_deletion_leaks_no_memory() {
                     manager.written(operation, Ok(()), &uniform_groups, &mut ZeroRandom, at(0));
                 }
                 TopologyEffect::Delete(call) => {
-                    manager.delete_ended(&call, Ending::Done, &uniform_groups, &mut ZeroRandom, at(0));
+                    manager.delete_ended(
+                        &call,
+                        Ending::Done,
+                        &uniform_groups,
+                        &mut ZeroRandom,
+                        at(0),
+                    );
                 }
                 other => assert!(matches!(other, TopologyEffect::DeleteGroups { .. }), "{other:?}"),
             }

@@ -143,7 +143,8 @@ fn shortening_the_transaction_timeout_leaks_no_memory() {
     call(&mut coordinator, TransactionCoordinator::loaded);
     let memory = allocation_counter::measure(|| {
         for shorter in 0..5_000 {
-            let producer = init_producer_with_timeout(&mut coordinator, "payments-0", 900_000 - shorter);
+            let producer =
+                init_producer_with_timeout(&mut coordinator, "payments-0", 900_000 - shorter);
             transaction(&mut coordinator, "payments-0", producer, &topic, now);
         }
     });

@@ -278,7 +278,8 @@ pub(crate) fn convergence_failure(
         // A follower's log start offset may be higher, if it came from an earlier leader.
         let leader = replicas.iter().find(|it| it.0.is_leader());
         let leader_start_offset = leader.map_or(0, |it| it.0.log().start_offset());
-        let batches = |disk: &Storage| disk.batches_from(start_offset).iter().map(|it| it.0).collect();
+        let batches =
+            |disk: &Storage| disk.batches_from(start_offset).iter().map(|it| it.0).collect();
         let (first, first_batches): (_, Vec<_>) = (replicas[0].0, batches(replicas[0].1));
         let has_converged = partition.isr.len() == replicas.len()
             && replicas.iter().all(|(replica, disk)| {

@@ -261,7 +261,9 @@ impl Controller {
         let results = request.partitions.iter().map(|proposal| {
             let result = self.apply_isr_proposal(request.broker_id, proposal, cx);
             match result {
-                Err(ErrorCode::IneligibleReplica) => cx.coverage.reach(RareState::IneligibleReplica),
+                Err(ErrorCode::IneligibleReplica) => {
+                    cx.coverage.reach(RareState::IneligibleReplica)
+                }
                 Err(ErrorCode::InvalidUpdateVersion) => {
                     cx.coverage.reach(RareState::InvalidUpdateVersion);
                 }

@@ -44,7 +44,8 @@ impl FaultInjector {
             let is_undisturbed = steps.len() > 1 && cx.rng.percent(50);
             let ends = steps.iter().map(|(delay_ms, step)| delay_ms + step.duration_ms);
             let fault_free_ms = ends.max().filter(|_| is_undisturbed).unwrap_or(0);
-            self.next_fault_at = cx.random_time(fault_free_ms + 1, fault_free_ms + cx.plan.fault_interval_ms);
+            self.next_fault_at =
+                cx.random_time(fault_free_ms + 1, fault_free_ms + cx.plan.fault_interval_ms);
             cx.schedule(self.next_fault_at, Node::FaultInjector, Event::Timer);
             for (delay_ms, injection) in steps {
                 let at = cx.now.saturating_add(delay_ms);
@@ -62,7 +63,8 @@ fn random_injection(controller: &Controller, cx: &mut Context) -> Injection {
     let partition = cx.rng.pick(&ids);
     // Leaders and ISR members are picked more often.
     let Partition { isr, leader, .. } = &controller.partitions[&partition];
-    let candidates: Vec<_> = (0..cx.plan.brokers).chain(isr.iter().copied()).chain(*leader).collect();
+    let candidates: Vec<_> =
+        (0..cx.plan.brokers).chain(isr.iter().copied()).chain(*leader).collect();
     let (broker, peer) = (cx.rng.pick(&candidates), cx.rng.pick(&candidates));
     let peer = if peer == broker { Node::Controller } else { Node::Broker(peer) };
     let longest_ms = cx.rng.pick(&[300, 1_000, 2_500]);
@@ -88,7 +90,8 @@ fn steps(picked: Injection, controller: &Controller, cx: &mut Context) -> Vec<(i
     };
     match picked.fault {
         Fault::LeadershipFlap => {
-            let (first_election_ms, interim_ms) = (cx.rng.between(200, 400), cx.rng.between(50, 400));
+            let (first_election_ms, interim_ms) =
+                (cx.rng.between(200, 400), cx.rng.between(50, 400));
             let ahead = followers.iter().copied().find(|id| *id != follower).unwrap_or(follower);
             let early = cx.rng.between(0, 150);
             let (fault, broker) = cx.rng.pick(&[
@@ -154,7 +157,8 @@ fn inject(
         }
         Fault::FullDisk => broker.disk_full_until = until,
         Fault::NetworkPartition => {
-            cx.network_partitions.insert((peer.min(Node::Broker(id)), peer.max(Node::Broker(id))), until);
+            cx.network_partitions
+                .insert((peer.min(Node::Broker(id)), peer.max(Node::Broker(id))), until);
         }
         Fault::StalledLink => {
             cx.stalls.insert((Node::Broker(id), peer), until);
@@ -172,7 +176,11 @@ fn inject(
             let replica = brokers[leader as usize].replica(id);
             let committed = replica.map_or(0, |replica| replica.log().high_watermark());
             let offset = committed - cx.rng.between(0, committed.min(3));
-            cx.call(Node::FaultInjector, Node::Broker(leader), Request::DeleteRecords { id, offset });
+            cx.call(
+                Node::FaultInjector,
+                Node::Broker(leader),
+                Request::DeleteRecords { id, offset },
+            );
         }
         Fault::RecreateTopic => controller.recreate_events(cx),
         Fault::ProcessorCrash => clients.crash_a_processor(cx),
@@ -195,5 +203,6 @@ fn may_lose_data(id: i32, controller: &Controller, cx: &Context) -> bool {
         partition.electable().any(|other| other != id && Some(other) != removing)
     };
     cx.plan.workload == Workload::UncleanElections
-        || cx.checker.broker_with_data_loss.is_none() && controller.partitions.values().all(has_other)
+        || cx.checker.broker_with_data_loss.is_none()
+            && controller.partitions.values().all(has_other)
 }

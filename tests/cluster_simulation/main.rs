@@ -28,8 +28,8 @@ mod checker;
 mod clients;
 mod controller;
 mod coverage;
-mod network;
 mod fault_injector;
+mod network;
 mod plan;
 #[path = "../support/seed.rs"]
 mod seed;

@@ -189,7 +189,9 @@ impl Context {
         let mut at = self.random_time(1, self.plan.latency_ms);
         if self.has_faults() {
             let partitioned_until = self.network_partitions.get(&(from.min(to), from.max(to)));
-            if partitioned_until.is_some_and(|end| self.now < *end) || self.rng.percent(self.plan.lost_percent) {
+            if partitioned_until.is_some_and(|end| self.now < *end)
+                || self.rng.percent(self.plan.lost_percent)
+            {
                 return;
             }
             if self.rng.percent(self.plan.delayed_percent) {

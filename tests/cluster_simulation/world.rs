@@ -5,9 +5,9 @@ use crate::checker::{Invariant, Violation, convergence_failure};
 use crate::clients::Clients;
 use crate::controller::Controller;
 use crate::coverage::Coverage;
-use crate::network::{Context, Event, Node};
 use crate::fault_injector::FaultInjector;
-use crate::plan::{REPLICA_LAG_MAX_MS, Plan, Rng, Workload};
+use crate::network::{Context, Event, Node};
+use crate::plan::{Plan, REPLICA_LAG_MAX_MS, Rng, Workload};
 use kafka_coordination::SeededRandom;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -72,8 +72,11 @@ impl World {
     fn await_convergence(&mut self) {
         self.run_until(Invariant::Pr18, CONVERGENCE_MS, |world| {
             let not_idle = world.brokers.iter().position(|broker| !broker.is_idle());
-            let not_idle = not_idle.map(|id| format!("broker {id} is down, or has delayed operations"));
-            not_idle.or_else(|| convergence_failure(&world.controller, &world.brokers, &world.cx.checker))
+            let not_idle =
+                not_idle.map(|id| format!("broker {id} is down, or has delayed operations"));
+            not_idle.or_else(|| {
+                convergence_failure(&world.controller, &world.brokers, &world.cx.checker)
+            })
         });
     }
 

@@ -2,9 +2,9 @@
 //! failed or uncommitted writes, and coordinator loads.
 
 use crate::fields::{Fields, same};
+use crate::group_deviations::{Output, clear_stale_assignments, compare_or_pin};
 use crate::group_driver::{Driver, Nulls, response_value};
 use crate::group_records;
-use crate::group_deviations::{Output, clear_stale_assignments, compare_or_pin};
 use crate::runner::{Outcome, Subject};
 use kafka_coordination::group::{GroupConfig, GroupCoordinator};
 use kafka_coordination::{Monotonic, Timestamp};

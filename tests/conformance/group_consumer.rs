@@ -1,15 +1,15 @@
 //! Consumer groups: the consumer part of Kafka's `GroupMetadataManager`, driven step by step.
 
 mod config;
-mod one_member;
 mod deviations;
+mod one_member;
 mod state;
 mod values;
 
 use crate::fields::{Fields, integer};
+use crate::group_deviations::{Output, compare_or_pin};
 use crate::group_driver::Uuid;
 use crate::group_records;
-use crate::group_deviations::{Output, compare_or_pin};
 use crate::image::topic_id;
 use crate::pins::{self, same};
 use crate::runner::{Outcome, Subject};
@@ -204,7 +204,9 @@ impl Replay {
             }
         }
         let waiting = self.coordinator.inspect().waiting_answers();
-        step_outputs.responses.extend(waiting.into_iter().map(|(request, response)| (request.0, response)));
+        step_outputs
+            .responses
+            .extend(waiting.into_iter().map(|(request, response)| (request.0, response)));
         (records, step_outputs)
     }
 
@@ -356,7 +358,8 @@ impl Replay {
         let regex = string("subscribed_topic_regex").map(|text| TopicExpression { text, compiles });
         let timeout = request.find("rebalance_timeout_ms").map(integer).transpose()?;
         let member_id = request.string("member_id")?;
-        let generated = self.drawn.iter().find(|(_, name)| *name == member_id).map(|it| it.0.clone());
+        let generated =
+            self.drawn.iter().find(|(_, name)| *name == member_id).map(|it| it.0.clone());
         let heartbeat = ConsumerHeartbeat {
             group_id: request.string("group_id")?,
             member_id: generated.as_deref().unwrap_or(member_id),
@@ -430,7 +433,9 @@ impl Replay {
     /// have the same length.
     fn with_scenario_ids(&self, value: &Value) -> Value {
         let string = self.drawn.iter().fold(value.to_string(), |string, (generated, name)| {
-            string.replace(generated, name).replace(&hex(generated.as_bytes()), &hex(name.as_bytes()))
+            string
+                .replace(generated, name)
+                .replace(&hex(generated.as_bytes()), &hex(name.as_bytes()))
         });
         serde_json::from_str(&string).expect("names do not matter")
     }

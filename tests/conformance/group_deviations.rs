@@ -16,7 +16,11 @@ use std::collections::BTreeSet;
 impl Driver {
     /// Returns the name of the deviation that may affect the last of `steps`. Call it before
     /// running that step.
-    pub(crate) fn deviation_in(&mut self, steps: &[Value], timeout_ms: i64) -> Option<&'static str> {
+    pub(crate) fn deviation_in(
+        &mut self,
+        steps: &[Value],
+        timeout_ms: i64,
+    ) -> Option<&'static str> {
         let step = steps.last()?;
         if rolls_back_received_id(steps, self.now, timeout_ms) {
             return Some("received_member_id_rolled_back");

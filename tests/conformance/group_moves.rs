@@ -7,10 +7,10 @@ mod values;
 
 use crate::fields::{Fields, integer, same};
 use crate::group_consumer::{StubAssignor, group_value, partitions_of};
+use crate::group_deviations::{Output, clear_stale_assignments, compare_or_pin};
 use crate::group_driver::{Driver, Nulls, strings};
 use crate::group_protocol;
 use crate::group_records;
-use crate::group_deviations::{Output, clear_stale_assignments, compare_or_pin};
 use crate::image::topic_id;
 use crate::pins;
 use crate::runner::{Outcome, Subject};

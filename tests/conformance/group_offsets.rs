@@ -232,13 +232,15 @@ impl<'a> Replay<'a> {
         if !["group", "revert", "reload"].contains(&op) {
             for group in expected["groups_created"].as_array().into_iter().flatten() {
                 let group = group.as_str().unwrap_or_default();
-                self.groups.insert(group, Group { id: group, view: simple_group(), is_ours: false });
+                self.groups
+                    .insert(group, Group { id: group, view: simple_group(), is_ours: false });
             }
             let expected: BTreeSet<String> = strings(&expected["groups_deleted"]);
             same("groups that are gone", &expected, deleted)?;
         }
         // The state machine also knows the host's groups that have had offsets.
-        let simple_groups = self.groups.iter().filter(|(_, group)| !group.is_ours).map(|(id, _)| *id);
+        let simple_groups =
+            self.groups.iter().filter(|(_, group)| !group.is_ours).map(|(id, _)| *id);
         let simple_groups: BTreeSet<String> = simple_groups.map(str::to_owned).collect();
         let unknown_groups =
             known.iter().filter(|id| !self.groups.contains_key(id.as_str())).count();

@@ -256,7 +256,11 @@ impl Replay {
         })
     }
 
-    fn upgrade(&mut self, step: &Fields<'_>, batches: &mut Vec<Value>) -> Result<StepResult, String> {
+    fn upgrade(
+        &mut self,
+        step: &Fields<'_>,
+        batches: &mut Vec<Value>,
+    ) -> Result<StepResult, String> {
         let listener = ListenerName::new("CONTROLLER");
         let mut changes = VoterChanges::new(ChangeConfig::new("cluster", listener));
         let voters = voters(step.list("persisted_voters")?)?;

@@ -343,8 +343,10 @@ impl<'a> Replay<'a> {
                             "isr": isr.collect::<Value>(),
                         })
                     });
-                    self.alter =
-                        Some(with_deadline(json!({"partitions": partitions.collect::<Value>()}), at));
+                    self.alter = Some(with_deadline(
+                        json!({"partitions": partitions.collect::<Value>()}),
+                        at,
+                    ));
                 }
                 Effect::UpdateLog(update) => self.manager.log_updated(update).map_err(string)?,
                 Effect::ListOffsets(request) => self.in_flight.list_offsets = Some(request),

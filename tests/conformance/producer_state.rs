@@ -26,7 +26,9 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
         }
         "scenario" => {
             let mut replay = Replay::new(scenario)?;
-            each_step_with_optional_expect(scenario, |op, step, expect| replay.step(op, step, expect))?;
+            each_step_with_optional_expect(scenario, |op, step, expect| {
+                replay.step(op, step, expect)
+            })?;
             return Ok(replay.outcome);
         }
         "increment" => {

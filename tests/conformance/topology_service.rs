@@ -26,7 +26,7 @@ use crate::pins;
 use crate::runner::{Outcome, Subject};
 use crate::streams_broker::{Behaviour, Broker, CallId, Event, Gate, Group, Response};
 use crate::topology_backoff::{window, without_jitter};
-use crate::topology_epoch::{description_epochs, optional_topology_epoch, error};
+use crate::topology_epoch::{description_epochs, error, optional_topology_epoch};
 use crate::value::optional_string;
 use kafka_coordination::topology::{
     BackoffWindow, Fencing, Life, Plugin, StoredEpoch, TopologyConfig, TopologyEpoch,

@@ -163,9 +163,16 @@ fn a_fetch_with_one_percent_of_its_partitions_changed_allocates_nothing() {
         // Partitions that return records move to the end of the session. The gaps that they leave
         // are compacted every hundred rounds.
         let count = allocations_after(150, |epoch| {
-            let (changed_partition, topics) = if epoch % 2 == 0 { (3, &even_round) } else { (4, &odd_round) };
+            let (changed_partition, topics) =
+                if epoch % 2 == 0 { (3, &even_round) } else { (4, &odd_round) };
             for topic in topics {
-                host.cache.mark(topic.id, "a-topic", changed_partition, Change::HighWatermark, |_| {});
+                host.cache.mark(
+                    topic.id,
+                    "a-topic",
+                    changed_partition,
+                    Change::HighWatermark,
+                    |_| {},
+                );
             }
             let response = host.serve(&request(id, epoch, topics), |it| {
                 let is_served = it.params.fetch_offset == 200 && it.partition == changed_partition;

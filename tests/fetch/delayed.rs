@@ -2,8 +2,8 @@
 //! session that the cache keeps to finish a delayed fetch is called detached.
 
 use crate::host::{
-    BAR, BY_NAME, Broker, FOO, TRACKING_MODES, ZAR, at_hwm, broker, drain_marks, fetch, mark, not_found,
-    one_shard, response_with, superseded, throttled,
+    BAR, BY_NAME, Broker, FOO, TRACKING_MODES, ZAR, at_hwm, broker, drain_marks, fetch, mark,
+    not_found, one_shard, response_with, superseded, throttled,
 };
 use kafka_coordination::fetch::{Change, FetchCache, FetchContext, PartitionRead};
 use kafka_coordination::{Monotonic, TopicId};
@@ -65,7 +65,8 @@ fn removals() -> Vec<(&'static str, Removal)> {
     vec![
         ("evicted", |broker, _| {
             while broker.cache.stats().evictions() == 0 {
-                let _ = broker.serve(&fetch(0, 0).follower().with_partition(ZAR, 0), |_| at_hwm(10));
+                let _ =
+                    broker.serve(&fetch(0, 0).follower().with_partition(ZAR, 0), |_| at_hwm(10));
             }
         }),
         ("closed", |broker, id| drop(broker.serve(&fetch(id, -1), |_| at_hwm(10)))),
@@ -140,7 +141,8 @@ fn a_fetch_whose_session_was_emptied_reports_nothing() {
         let id = broker.open(&fetch(0, 0).with_first_partitions(FOO, 2));
         let context = broker.begin(&fetch(id, 1));
         let reads = broker.read(&context, |_| at_hwm(20));
-        let emptied = broker.serve(&fetch(id, 2).with_forgotten(FOO, 0).with_forgotten(FOO, 1), |_| at_hwm(10));
+        let emptied = broker
+            .serve(&fetch(id, 2).with_forgotten(FOO, 0).with_forgotten(FOO, 1), |_| at_hwm(10));
         assert_eq!(emptied, response_with(0, &[]));
         assert!(broker.visited(&context).is_empty());
         assert_eq!(broker.finish(context, reads), response_with(id, &[]));
@@ -277,7 +279,10 @@ fn reads_with_slots_outside_the_request_are_ignored() {
             let now = Monotonic::from_millis(0);
             let _ = broker.cache.finish(context, &mut reads, &mut broker.random, now);
             let included_count = reads.iter().filter(|read| read.is_included()).count();
-            assert_eq!(included_count, expected, "only the reads whose slots belong to the request");
+            assert_eq!(
+                included_count, expected,
+                "only the reads whose slots belong to the request"
+            );
         }
         let state = broker.cache.export();
         assert!(state.sessions.iter().all(|it| it.partitions.len() <= 2));

@@ -3,7 +3,7 @@
 //! principal.
 
 use crate::host::{
-    BAR, Broker, FOO, TRACKING_MODES, ReadResult, ZAR, at_hwm, failed, fetch, not_found, one_shard,
+    BAR, Broker, FOO, ReadResult, TRACKING_MODES, ZAR, at_hwm, failed, fetch, not_found, one_shard,
     response_with, session_error, throttled,
 };
 use kafka_coordination::fetch::{CacheConfig, ConfigError, ContextKind, FetchCache};
@@ -46,7 +46,8 @@ fn an_oversized_session_gets_its_response_whatever_the_limit_on_detached_session
         let context = broker.begin(&fetch(id, 2).with_partition(BAR, 0));
         assert_eq!(context.kind(), ContextKind::Incremental);
         assert_eq!((context.session_id(), context.partition_count()), (id, 4));
-        let reads = broker.read(&context, |label| if label == "foo-1" { at_hwm(20) } else { at_hwm(10) });
+        let reads =
+            broker.read(&context, |label| if label == "foo-1" { at_hwm(20) } else { at_hwm(10) });
         let plain: Vec<_> = reads.iter().map(|(_, read)| *read).collect();
         // The response has two of the four partitions, in two topics.
         assert_eq!(broker.cache.response_size(&context, &plain), 4 + 12 + 2 * (18 + 37));
@@ -121,7 +122,8 @@ fn the_sessions_of_a_principal_are_limited() {
     assert_eq!(third, response_with(0, &["foo-0"]));
     broker.open(&request_of(8));
     // A principal at its limit may replace one of its sessions.
-    let exchanged = broker.serve(&fetch(first, 0).principal(7).with_partition(FOO, 0), |_| at_hwm(10));
+    let exchanged =
+        broker.serve(&fetch(first, 0).principal(7).with_partition(FOO, 0), |_| at_hwm(10));
     assert_ne!(exchanged.session_id, 0);
     assert_eq!(broker.cache.stats().sessions, 3);
     // A session counts against the principal that created it, whichever principal uses or closes
@@ -152,7 +154,10 @@ fn memory_is_limited_over_all_sessions() {
         broker.open(&fetch(0, 0).with_first_partitions(FOO, partitions));
         broker.cache.stats().bytes
     };
-    assert!((50_000..80_000).contains(&(bytes_with(1100) - bytes_with(100))), "about 60 bytes each");
+    assert!(
+        (50_000..80_000).contains(&(bytes_with(1100) - bytes_with(100))),
+        "about 60 bytes each"
+    );
     let config = one_shard(10, 1000).with_cached_bytes_max(bytes_with(100) + bytes_with(200));
     let mut broker = Broker::new(config.clone());
     let first = broker.open(&fetch(0, 0).with_first_partitions(FOO, 100));

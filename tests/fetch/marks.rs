@@ -3,8 +3,8 @@
 //! quiet partition is one that a fetch skipped as unchanged.
 
 use crate::host::{
-    BAR, Broker, FOO, Request, ZAR, at_hwm, broker, drain_marks, failed, fetch, mark, response_with,
-    superseded,
+    BAR, Broker, FOO, Request, ZAR, at_hwm, broker, drain_marks, failed, fetch, mark,
+    response_with, superseded,
 };
 use kafka_coordination::fetch::{Change, ChangeTracking, FetchContext, FetcherKind, Profile};
 use kafka_coordination::{ErrorCode, Monotonic, TopicId};
@@ -227,8 +227,8 @@ fn removing_a_session_with_a_partly_resolved_topic_keeps_the_change_index_intact
     let _ = broker.serve(&fetch(other, -1), |_| at_hwm(10));
     drain_marks(&mut broker, id);
     let epoch = broker.session(id).epoch;
-    let _ =
-        broker.serve(&fetch(id, epoch).with_partition(ZAR, 5).with_partition(BAR, 5), |_| at_hwm(10));
+    let _ = broker
+        .serve(&fetch(id, epoch).with_partition(ZAR, 5).with_partition(BAR, 5), |_| at_hwm(10));
     let _ = broker.serve(&fetch(id, epoch + 1), |_| at_hwm(10));
     for (topic, partition, label) in [(ZAR, 5, "zar-5"), (BAR, 5, "bar-5"), (ZAR, 0, "zar-0")] {
         assert_eq!(mark(&mut broker, topic, partition, Change::HighWatermark), [id], "{label}");

@@ -81,7 +81,8 @@ fn response_topics_groups_the_included_partitions_in_order() {
             response.iter().map(|it| it.name.as_deref().unwrap()).collect::<Vec<_>>(),
             topics
         );
-        let included_partitions: Vec<_> = response.into_iter().flat_map(|topic| topic.partitions).collect();
+        let included_partitions: Vec<_> =
+            response.into_iter().flat_map(|topic| topic.partitions).collect();
         let all: Vec<_> = found.into_iter().map(|(.., it)| it).collect();
         assert_eq!(included_partitions, all[..all.len() - 1]);
     }
@@ -131,7 +132,8 @@ fn a_name_is_looked_up_once_per_topic_and_only_while_unresolved() {
 #[test]
 fn several_partitions_under_the_zero_topic_id_are_unknown() {
     let mut cache = FetchCache::default();
-    let list = [(TopicId::ZERO, "", partition_request(0)), (TopicId::ZERO, "", partition_request(1))];
+    let list =
+        [(TopicId::ZERO, "", partition_request(0)), (TopicId::ZERO, "", partition_request(1))];
     let request = FetchRequest::new(13, FetchMetadata::INITIAL);
     let context = request.with_lists(list, [], |request| cache.begin(request, &(), NOW));
     let visited: Vec<_> = cache.visit(&context).map(|it| (it.topic.cloned(), it.slot)).collect();

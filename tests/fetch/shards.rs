@@ -14,10 +14,14 @@ fn a_client_that_opens_a_session_on_every_poll_evicts_no_active_session() {
     let mut epoch = 0;
     let mut touch = |broker: &mut Broker, now| {
         epoch += 1;
-        assert_eq!(broker.at_time(now).serve(&fetch(good, epoch), |_| at_hwm(10)), response_with(good, &[]));
+        assert_eq!(
+            broker.at_time(now).serve(&fetch(good, epoch), |_| at_hwm(10)),
+            response_with(good, &[])
+        );
     };
     let churn = |broker: &mut Broker, now| {
-        let response = broker.at_time(now).serve(&fetch(0, 0).with_partition(BAR, 0), |_| at_hwm(10));
+        let response =
+            broker.at_time(now).serve(&fetch(0, 0).with_partition(BAR, 0), |_| at_hwm(10));
         assert_eq!(response.error, ErrorCode::None);
         assert_eq!(response.partitions, ["bar-0"], "the data is complete");
         response.session_id

@@ -109,7 +109,10 @@ fn a_join_and_a_leave_each_bump_the_epoch_and_update_the_hash() {
     assert_eq!((it.leave("g", &[]), it.stored_hash("g")), (3, 0));
     assert_eq!(it.cached_hash("orders"), None);
     assert_eq!(it.subscriptions.groups("orders").collect::<Vec<_>>(), NONE);
-    assert!(!it.heartbeat_bumps_epoch("g"), "the deadline is unchanged, so the group does not refresh");
+    assert!(
+        !it.heartbeat_bumps_epoch("g"),
+        "the deadline is unchanged, so the group does not refresh"
+    );
 
     assert_eq!(it.subscribe("g", &["orders"]), 4, "two reasons, one bump");
 }

@@ -27,7 +27,11 @@ fn missing_topics_are_not_hashed_and_recreated_topics_hash_differently() {
 
     assert_eq!(it.change(|delta| _ = delta.delete_topic(PAYMENTS)), ["g"]);
     assert!(it.heartbeat_bumps_epoch("g"));
-    assert_eq!(it.stored_hash("g"), ORDERS_METADATA_HASH, "not 3365725198124668963, which includes a hash of 0");
+    assert_eq!(
+        it.stored_hash("g"),
+        ORDERS_METADATA_HASH,
+        "not 3365725198124668963, which includes a hash of 0"
+    );
 
     let recreated = TopicId::from_u128(PAYMENTS.as_u128() + 1);
     assert_eq!(it.create(recreated, "payments", &[&[1], &[2]]), ["g"]);
@@ -53,11 +57,10 @@ fn a_topic_recreated_in_one_delta_refreshes_its_groups_once() {
     let recreated = TopicId::from_u128(77);
     let refreshed = it.change(|delta| {
         let delta = delta.delete_topic(ORDERS).create_topic(recreated, "orders");
-        delta.add_partition(recreated, 0, &[1, 2]).add_partition(recreated, 1, &[2, 3]).add_partition(
-            recreated,
-            2,
-            &[3, 1],
-        );
+        delta
+            .add_partition(recreated, 0, &[1, 2])
+            .add_partition(recreated, 1, &[2, 3])
+            .add_partition(recreated, 2, &[3, 1]);
     });
     assert_eq!(refreshed, ["g"]);
     assert!(it.heartbeat_bumps_epoch("g"), "the id alone differs");
@@ -134,10 +137,18 @@ fn topic_hashes_are_shared_between_groups_and_evicted() {
 
     assert_eq!(it.change(|delta| _ = delta.add_partition(foo, 2, &[3])), ["g1", "g2"]);
     assert_eq!(it.cached_hash("foo"), None);
-    assert!(it.heartbeat_bumps_epoch("g1") && it.heartbeat_bumps_epoch("g2") && !it.heartbeat_bumps_epoch("g3"));
+    assert!(
+        it.heartbeat_bumps_epoch("g1")
+            && it.heartbeat_bumps_epoch("g2")
+            && !it.heartbeat_bumps_epoch("g3")
+    );
     assert_eq!(it.subscriptions.computed_hashes(), 4);
     assert_eq!(it.create(TopicId::from_u128(3), "baz", &[&[1]]), [] as [&str; 0]);
-    assert_eq!(it.change(|delta| _ = delta.delete_topic(bar)), ["g3"], "matched by the name before the deletion");
+    assert_eq!(
+        it.change(|delta| _ = delta.delete_topic(bar)),
+        ["g3"],
+        "matched by the name before the deletion"
+    );
 
     assert_eq!(it.notify_unchanged(&["foo"]), ["g1", "g2"]);
     assert!(!it.heartbeat_bumps_epoch("g1") && !it.heartbeat_bumps_epoch("g2"), "an equal hash");
@@ -172,7 +183,10 @@ fn a_rolling_restart_of_brokers_causes_no_rebalance() {
         it.change(|delta| _ = delta.register_broker(2, Some("eu-1b")));
         assert_eq!(it.notify_unchanged(&["orders"]), ["g"]);
         assert!(!it.heartbeat_bumps_epoch("g"));
-        assert_eq!((it.topic_hash("orders"), it.stored_hash("g")), (ORDERS_HASH, ORDERS_METADATA_HASH));
+        assert_eq!(
+            (it.topic_hash("orders"), it.stored_hash("g")),
+            (ORDERS_HASH, ORDERS_METADATA_HASH)
+        );
     }
 
     assert_eq!(it.change(|delta| _ = delta.unregister_broker(2)), ["g"]);

@@ -62,7 +62,10 @@ fn an_invalid_state_is_not_imported() {
         GroupSubscription::new(group, topics.iter().map(|&name| name.into()).collect())
     };
     let import_error = |groups: Vec<_>| Subscriptions::import(1, groups).unwrap_err();
-    assert_eq!(import_error(vec![of("g", &[])]), SubscriptionsError::NoTopics { group: "g".into() });
+    assert_eq!(
+        import_error(vec![of("g", &[])]),
+        SubscriptionsError::NoTopics { group: "g".into() }
+    );
     assert_eq!(
         import_error(vec![of("g", &["a"]), of("h", &["a"]), of("g", &["b"])]),
         SubscriptionsError::DuplicateGroup { group: "g".into() },

@@ -98,7 +98,12 @@ pub(crate) fn delta(image: &ClusterImage, changes: &[Change]) -> ImageDelta {
     delta
 }
 
-fn add_change(extended: &mut ImageDelta, image: &ClusterImage, so_far: &ImageDelta, change: &Change) {
+fn add_change(
+    extended: &mut ImageDelta,
+    image: &ClusterImage,
+    so_far: &ImageDelta,
+    change: &Change,
+) {
     match change {
         Change::Create { id, name } => _ = extended.create_topic(TopicId::from_u128(*id), *name),
         Change::Delete { id } => _ = extended.delete_topic(TopicId::from_u128(*id)),

@@ -74,7 +74,8 @@ impl Shard {
     /// Advances the clock, and fires each timer at its deadline.
     fn advance(&mut self, ms: i64) {
         let end_ms = self.ms + ms;
-        while let Some(due) = self.coordinator.next_deadline().filter(|due| due.as_millis() <= end_ms)
+        while let Some(due) =
+            self.coordinator.next_deadline().filter(|due| due.as_millis() <= end_ms)
         {
             self.ms = self.ms.max(due.as_millis());
             self.call(GroupCoordinator::handle_timeout);

@@ -19,7 +19,10 @@ impl Host {
         for offset in &before.committed {
             let kind = groups.get(&*offset.group_id).copied().unwrap_or(GroupKind::None);
             let is_subscribed = offset.topic.as_ref() == "x"
-                && matches!(kind, GroupKind::Classic | GroupKind::Consumer | GroupKind::ClassicRebalancing);
+                && matches!(
+                    kind,
+                    GroupKind::Classic | GroupKind::Consumer | GroupKind::ClassicRebalancing
+                );
             let index = key_of(offset);
             let must_expire = self.is_due(kind, offset) && !is_subscribed && !open.contains(&index);
             if must_expire == remaining.contains(&index) {
@@ -34,7 +37,10 @@ impl Host {
         }
         for group_id in removed {
             let kind = groups.get(group_id.as_str()).copied().unwrap_or(GroupKind::None);
-            let has_members = matches!(kind, GroupKind::Classic | GroupKind::Consumer | GroupKind::ClassicRebalancing);
+            let has_members = matches!(
+                kind,
+                GroupKind::Classic | GroupKind::Consumer | GroupKind::ClassicRebalancing
+            );
             let is_of_group = |offset: &InspectedOffset| *offset.group_id == *group_id;
             let has_offsets = after.committed.iter().any(is_of_group)
                 || after.staged.iter().any(|(_, offset)| is_of_group(offset));

@@ -491,11 +491,15 @@ pub(crate) fn with_view<R>(
     match kind.copied().unwrap_or(GroupKind::None) {
         GroupKind::None => with(None),
         GroupKind::Classic => with(Some(&classic(ClassicState::Stable, None, topics))),
-        GroupKind::ClassicRebalancing => with(Some(&classic(ClassicState::PreparingRebalance, None, topics))),
+        GroupKind::ClassicRebalancing => {
+            with(Some(&classic(ClassicState::PreparingRebalance, None, topics)))
+        }
         GroupKind::ClassicEmpty(ms) => {
             with(Some(&classic(ClassicState::Empty, Some(since(ms)), Topics::Known(&nothing))))
         }
         GroupKind::Consumer => with(Some(&consumer(None, topics))),
-        GroupKind::ConsumerEmpty(ms) => with(Some(&consumer(Some(since(ms)), Topics::Known(&nothing)))),
+        GroupKind::ConsumerEmpty(ms) => {
+            with(Some(&consumer(Some(since(ms)), Topics::Known(&nothing))))
+        }
     }
 }

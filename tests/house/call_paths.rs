@@ -79,7 +79,10 @@ fn calls(functions: &[String], name: &str) -> bool {
 
 /// Returns the errors of a call path: a missing file or function, a function that no other function
 /// calls, or a file that is not reached from the earlier files.
-fn call_path_errors(path_files: &[PathFile<'_>], read: impl Fn(&str) -> Option<String>) -> Vec<String> {
+fn call_path_errors(
+    path_files: &[PathFile<'_>],
+    read: impl Fn(&str) -> Option<String>,
+) -> Vec<String> {
     let mut found = Vec::new();
     let mut bodies: Vec<Vec<String>> = Vec::new();
     for PathFile { file, functions } in path_files {
@@ -142,7 +145,8 @@ fn a_joining_heartbeat_looks_its_group_up_once() {
     const LOOKUPS: [&str; 4] = ["groups.key(", "groups.find(", "groups.find_mut(", "find_modern"];
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let page = fs::read_to_string(root.join("CONTRIBUTING.md")).unwrap();
-    let (_, path_files) = call_paths(&page).into_iter().find(|call_path| call_path.0 == JOINING_HEARTBEAT).unwrap();
+    let (_, path_files) =
+        call_paths(&page).into_iter().find(|call_path| call_path.0 == JOINING_HEARTBEAT).unwrap();
     let mut found = Vec::new();
     for PathFile { file, functions } in path_files {
         let contents = fs::read_to_string(root.join(file)).unwrap();

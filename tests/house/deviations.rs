@@ -136,7 +136,8 @@ fn page() -> String {
 /// The names of all functions that have the attribute `#[test]`.
 fn test_functions() -> BTreeSet<String> {
     let mut found = BTreeSet::new();
-    for (_, contents) in ["src", "tests", "examples"].iter().flat_map(|it| files(&root().join(it))) {
+    for (_, contents) in ["src", "tests", "examples"].iter().flat_map(|it| files(&root().join(it)))
+    {
         for after in contents.split("#[test]\n").skip(1) {
             let function = after.lines().find(|line| line.trim_start().starts_with("fn "));
             found.extend(function.and_then(defined_name).map(str::to_owned));

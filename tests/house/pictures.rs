@@ -26,7 +26,8 @@ fn assert_picture_is_current(name: &str, picture: &str) {
 /// Returns the contents of the only file under `directory` that contains `line`.
 fn file_with(directory: &str, line: &str) -> String {
     let files = super::files(&Path::new(env!("CARGO_MANIFEST_DIR")).join(directory));
-    let mut texts = files.into_iter().map(|(_, contents)| contents).filter(|contents| contents.contains(line));
+    let mut texts =
+        files.into_iter().map(|(_, contents)| contents).filter(|contents| contents.contains(line));
     let contents = texts.next().unwrap_or_else(|| panic!("{directory} has no {line}"));
     assert!(texts.next().is_none(), "{directory} has several {line}");
     contents

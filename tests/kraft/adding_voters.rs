@@ -2,7 +2,7 @@
 //! `VotersRecord`.
 
 use crate::quorum::{
-    Quorum, REQUEST_TIMEOUT_MS, SUPPORTED, add_voter, endpoints, key, listener, key_on_disk,
+    Quorum, REQUEST_TIMEOUT_MS, SUPPORTED, add_voter, endpoints, key, key_on_disk, listener,
 };
 use kafka_coordination::kraft::message::{Acknowledge, AddVoter};
 use kafka_coordination::kraft::voter_changes::{

@@ -170,7 +170,10 @@ fn updates_of_an_unreachable_voter_do_not_starve_an_addition() {
             host.advance(STEP_MS);
             catch_up_all(&mut host);
         }
-        assert!((1..=2).contains(&attempts), "{attempts} attempts, the first one after {first_attempt} ms");
+        assert!(
+            (1..=2).contains(&attempts),
+            "{attempts} attempts, the first one after {first_attempt} ms"
+        );
         assert_eq!(voter_ids(&host), [1, 2, 3, 4]);
     }
 }

@@ -234,7 +234,8 @@ fn pending_batches_are_bounded_by_max_batches() {
     let mut host = Host::single_voter_leader();
     host.effects.clear();
     let now = host.now;
-    let (limit, max_batches) = (host.replica.config().max_batch_bytes, host.replica.config().max_batches);
+    let (limit, max_batches) =
+        (host.replica.config().max_batch_bytes, host.replica.config().max_batches);
     let mut prepare = || host.replica.prepare_append(6, records(1, limit - 100), now);
     // One batch is open in addition to the `max_batches` completed batches.
     for _ in 0..=max_batches {

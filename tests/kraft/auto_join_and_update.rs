@@ -128,7 +128,10 @@ fn a_replica_that_may_not_join_only_fetches() {
     let (config, storage) = auto_join_setup(&[1, 2, 3]);
     let mut host = start_follower(config, storage);
     assert_eq!(requests_within(&mut host, 3 * PERIOD_MS, &Response::AddVoter(ErrorCode::None)), []);
-    assert!(host.replica.next_deadline().is_some_and(|due| due > host.now), "the replica must not spin");
+    assert!(
+        host.replica.next_deadline().is_some_and(|due| due > host.now),
+        "the replica must not spin"
+    );
 }
 
 #[test]
@@ -251,8 +254,11 @@ fn a_static_voter_sends_its_update_to_each_leader_once() {
 #[test]
 fn a_voter_follows_the_new_leader_in_an_update_response() {
     let mut host = start(config_with_new_endpoint(), disk(&[1, 2, 3]));
-    let requested =
-        requests_within(&mut host, PERIOD_MS, &update_response(ErrorCode::NotLeaderOrFollower, 3, 6));
+    let requested = requests_within(
+        &mut host,
+        PERIOD_MS,
+        &update_response(ErrorCode::NotLeaderOrFollower, 3, 6),
+    );
     assert!(matches!(requested[..], [(PERIOD_MS, Request::UpdateVoter(_))]), "{requested:?}");
     assert_eq!((host.role_and_epoch(), host.leader_id()), ((Follower, 6), Some(3)));
     host.tick();
@@ -273,7 +279,10 @@ fn an_outdated_voter_entry_is_updated_at_the_end_of_the_next_period() {
         BatchContent::Encoded { bytes: Bytes::from_static(b"batch"), control: Some(vec![voters]) };
     let records = vec![LogBatch { base_offset: 10, last_offset: 10, epoch: 5, content }];
     let (fetch, ..) = host.only_sent();
-    host.respond(fetch, fetch_response(2, 5, FetchedRecords { records, ..empty_fetch_response(None) }));
+    host.respond(
+        fetch,
+        fetch_response(2, 5, FetchedRecords { records, ..empty_fetch_response(None) }),
+    );
     let requested = requests_within(&mut host, PERIOD_MS, &response);
     assert!(matches!(requested[..], [(PERIOD_MS, Request::UpdateVoter(_))]), "{requested:?}");
 }

@@ -132,7 +132,11 @@ where
         // Resigning completes all requests. `Quorum` asserts that no request gets two responses.
         run.quorum.resign();
         for request in &run.requests {
-            prop_assert!(run.quorum.error_code(*request).is_some(), "{:?} has no response", request);
+            prop_assert!(
+                run.quorum.error_code(*request).is_some(),
+                "{:?} has no response",
+                request
+            );
         }
         Ok(())
     });
@@ -151,7 +155,10 @@ fn a_voters_record_is_written_only_after_the_previous_one_is_committed() {
             let latest = run.last_written();
             if latest != written {
                 // The previous `VotersRecord` was committed before this step.
-                prop_assert!(written < high_watermark || written.is_none(), "{latest:?} after {written:?}");
+                prop_assert!(
+                    written < high_watermark || written.is_none(),
+                    "{latest:?} after {written:?}"
+                );
                 written = latest;
             }
             high_watermark = run.quorum.leader.high_watermark();

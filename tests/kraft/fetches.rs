@@ -71,7 +71,10 @@ pub(super) fn partition_of(reply: &Reply) -> FetchPartition {
 }
 
 /// The immediate response to a fetch, if there is one.
-pub(super) fn immediate_response(host: &mut Host, request: &FetchRecordsRequest) -> Option<FetchPartition> {
+pub(super) fn immediate_response(
+    host: &mut Host,
+    request: &FetchRecordsRequest,
+) -> Option<FetchPartition> {
     let replies = host.serve_fetch(request);
     assert!(replies.len() <= 1, "{replies:?}");
     replies.first().map(partition_of)

@@ -2,7 +2,9 @@
 
 use crate::host::{Host, config, empty_fetch_response, key, storage, voter};
 use crate::peers::Transition;
-use crate::peers::{fetch_failed, fetch_response, led_by, not_leader, peer_response, vote_response};
+use crate::peers::{
+    fetch_failed, fetch_response, led_by, not_leader, peer_response, vote_response,
+};
 use crate::random::ZeroRandom;
 use bytes::Bytes;
 use kafka_coordination::ErrorCode;

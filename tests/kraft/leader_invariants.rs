@@ -84,7 +84,14 @@ impl Run {
             fetch_timeout_ms: FETCH_TIMEOUT_MS,
         };
         let leader = Leader::new(election, now).unwrap();
-        Self { leader, voters, end: EPOCH_START_OFFSET, flushed: EPOCH_START_OFFSET, now, moved: None }
+        Self {
+            leader,
+            voters,
+            end: EPOCH_START_OFFSET,
+            flushed: EPOCH_START_OFFSET,
+            now,
+            moved: None,
+        }
     }
 
     fn step(&mut self, step: &Step) {
@@ -146,7 +153,10 @@ fn the_high_watermark_is_monotonic_and_within_the_leaders_epoch() {
         move |run, _| {
             let high_watermark = run.leader.high_watermark();
             prop_assert!(high_watermark >= last, "{high_watermark:?} after {last:?}");
-            prop_assert!(high_watermark.is_none_or(|high_watermark| EPOCH_START_OFFSET < high_watermark && high_watermark <= run.end));
+            prop_assert!(
+                high_watermark.is_none_or(|high_watermark| EPOCH_START_OFFSET < high_watermark
+                    && high_watermark <= run.end)
+            );
             if run.moved.is_some() {
                 prop_assert!(run.moved == high_watermark && high_watermark > last);
             } else {
@@ -227,7 +237,9 @@ fn majority_end_offset_is_the_median() {
 fn a_majority_has_the_records_that_a_fetch_commits() {
     after_each_step(|_| {
         |run, step| {
-            let (Some(high_watermark), Step::Fetch { .. }) = (run.moved, step) else { return Ok(()) };
+            let (Some(high_watermark), Step::Fetch { .. }) = (run.moved, step) else {
+                return Ok(());
+            };
             let has = |key: ReplicaKey, end: Option<i64>| {
                 let end = if key.id == LEADER { Some(run.flushed) } else { end };
                 end >= Some(high_watermark)

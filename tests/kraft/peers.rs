@@ -28,7 +28,11 @@ pub(crate) fn vote_response(granted: bool, epoch: i32) -> Response {
 }
 
 /// The response of a leader to a fetch.
-pub(crate) fn fetch_response(leader_id: i32, epoch: i32, body: FetchedRecords<Vec<LogBatch>>) -> Response {
+pub(crate) fn fetch_response(
+    leader_id: i32,
+    epoch: i32,
+    body: FetchedRecords<Vec<LogBatch>>,
+) -> Response {
     Response::Fetch(peer_response(ErrorCode::None, Some(leader_id), epoch, body))
 }
 
@@ -191,9 +195,7 @@ impl Host {
         self.replica.handle_end_quorum_epoch(id, &header(), &request, &mut ZeroRandom, self.now);
         self.execute_effects();
         match self.reply() {
-            Reply::EndQuorumEpoch(response) => {
-                response.partition.clone().expect("has a partition")
-            }
+            Reply::EndQuorumEpoch(response) => response.partition.clone().expect("has a partition"),
             reply => panic!("{reply:?}"),
         }
     }
@@ -205,7 +207,11 @@ impl Host {
 
     /// Like [`serve_fetch`](Self::serve_fetch), but the batch that contains the fetch offset starts
     /// at `base`.
-    pub(crate) fn serve_fetch_in_batch(&mut self, request: &FetchRecordsRequest, base: i64) -> Vec<Reply> {
+    pub(crate) fn serve_fetch_in_batch(
+        &mut self,
+        request: &FetchRecordsRequest,
+        base: i64,
+    ) -> Vec<Reply> {
         self.effects.clear();
         let id = self.request_id();
         let (random, now) = (&mut ZeroRandom, self.now);

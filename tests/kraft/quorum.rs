@@ -221,7 +221,11 @@ impl Quorum {
     }
 
     /// Completes the probe `id`, which may belong to a change that has ended.
-    pub(crate) fn complete_probe_with_id(&mut self, id: ProbeId, outcome: ProbeOutcome) -> Connection {
+    pub(crate) fn complete_probe_with_id(
+        &mut self,
+        id: ProbeId,
+        outcome: ProbeOutcome,
+    ) -> Connection {
         let log = LogVoters::from(&self.log);
         let connection = self.changes.probed(id, outcome, &mut self.leader, log, self.now);
         self.execute_effects_and_append();
@@ -262,7 +266,8 @@ impl Quorum {
                     self.changes.appended(id, self.next_offset - 1, &self.leader);
                 }
                 ChangeEffect::Answer { request, result, leader } => {
-                    let before = self.responses.insert(request.0, ChangeResponse { result, leader });
+                    let before =
+                        self.responses.insert(request.0, ChangeResponse { result, leader });
                     assert_eq!(before, None, "{request:?} had a response before");
                 }
                 other => panic!("{other:?}"),

@@ -1,7 +1,7 @@
 //! Voter changes that are rejected up front, and the order of the checks.
 
 use crate::quorum::{
-    CLUSTER, EPOCH, LEADER, Quorum, SUPPORTED, add_voter, key, listener, key_on_disk, update_voter,
+    CLUSTER, EPOCH, LEADER, Quorum, SUPPORTED, add_voter, key, key_on_disk, listener, update_voter,
     voters,
 };
 use kafka_coordination::ErrorCode;
@@ -38,16 +38,28 @@ fn a_cluster_id_must_match_or_be_null() {
     {
         let mut quorum = Quorum::caught_up([1, 2, 3]);
         let request = quorum.add(&AddVoter { cluster_id, ..add_voter(key(4)) });
-        assert_eq!(quorum.error_code(request), inconsistent.filter(|_| is_rejected), "{cluster_id:?}");
+        assert_eq!(
+            quorum.error_code(request),
+            inconsistent.filter(|_| is_rejected),
+            "{cluster_id:?}"
+        );
 
         let mut quorum = Quorum::caught_up([1, 2, 3]);
         let request = quorum.remove(&remove(cluster_id));
-        assert_eq!(quorum.error_code(request), inconsistent.filter(|_| is_rejected), "{cluster_id:?}");
+        assert_eq!(
+            quorum.error_code(request),
+            inconsistent.filter(|_| is_rejected),
+            "{cluster_id:?}"
+        );
         assert_eq!(quorum.voter_ids().len(), if is_rejected { 3 } else { 2 });
 
         let mut quorum = Quorum::caught_up([1, 2, 3]);
         let request = quorum.update(&UpdateVoter { cluster_id, ..update_voter(key(2)) });
-        assert_eq!(quorum.error_code(request), inconsistent.filter(|_| is_rejected), "{cluster_id:?}");
+        assert_eq!(
+            quorum.error_code(request),
+            inconsistent.filter(|_| is_rejected),
+            "{cluster_id:?}"
+        );
         if is_rejected {
             let leader = quorum.response_to(request).leader.clone().unwrap();
             assert_eq!((leader.id, leader.epoch), (LEADER, EPOCH));
@@ -93,9 +105,11 @@ fn a_non_leader_rejects_voter_changes() {
 fn a_leader_that_shuts_down_rejects_voter_changes() {
     let mut quorum = Quorum::caught_up([1, 2]);
     quorum.changes.shut_down();
-    for request in
-        [quorum.add_replica(key(3)), quorum.remove_replica(key(2)), quorum.update(&update_voter(key(2)))]
-    {
+    for request in [
+        quorum.add_replica(key(3)),
+        quorum.remove_replica(key(2)),
+        quorum.update(&update_voter(key(2))),
+    ] {
         assert_eq!(quorum.error_code(request), Some(ErrorCode::BrokerNotAvailable));
     }
 }
@@ -115,7 +129,8 @@ fn an_update_must_have_the_current_leader_epoch() {
 
 #[test]
 fn a_voter_key_needs_a_valid_id_and_a_directory_id() {
-    for voter in [ReplicaKey::without_directory(3), key_on_disk(3, 1), ReplicaKey::from_wire(-1, 7)] {
+    for voter in [ReplicaKey::without_directory(3), key_on_disk(3, 1), ReplicaKey::from_wire(-1, 7)]
+    {
         let is_valid = voter == key(3);
         let mut quorum = Quorum::caught_up([1, 2, 3]);
         let endpoints = crate::quorum::endpoints(3);
@@ -158,9 +173,11 @@ fn an_update_must_have_a_valid_kraft_version_range() {
 fn a_leader_rejects_voter_changes_until_it_has_committed_its_epoch() {
     let mut quorum = Quorum::new([1, 2]);
     quorum.catch_up(key(3));
-    for request in
-        [quorum.add_replica(key(3)), quorum.remove_replica(key(2)), quorum.update(&update_voter(key(2)))]
-    {
+    for request in [
+        quorum.add_replica(key(3)),
+        quorum.remove_replica(key(2)),
+        quorum.update(&update_voter(key(2))),
+    ] {
         assert_eq!(quorum.error_code(request), REQUEST_TIMED_OUT);
         assert_eq!(quorum.response_to(request).result, Err(ChangeError::HighWatermarkUnknown));
     }
@@ -275,8 +292,10 @@ fn an_endpoint_that_does_not_fit_into_a_voters_record_is_rejected() {
     // Upper-cased, each of these characters has six bytes instead of two.
     let [longest, too_long] = [5_461, 5_462].map(|count| "\u{390}".repeat(count));
     let long_host = "h".repeat(32_768);
-    let endpoint = |name: &str, host| Endpoint::new(ListenerName::normalised(name).unwrap(), host, 1);
-    let many = |count| (0..count).map(|it| endpoint(&format!("L{it}"), &long_host[..1_000])).collect();
+    let endpoint =
+        |name: &str, host| Endpoint::new(ListenerName::normalised(name).unwrap(), host, 1);
+    let many =
+        |count| (0..count).map(|it| endpoint(&format!("L{it}"), &long_host[..1_000])).collect();
     for (added, is_rejected) in [
         (vec![endpoint(&longest, "h")], false),
         (vec![endpoint(&too_long, "h")], true),
@@ -284,8 +303,7 @@ fn an_endpoint_that_does_not_fit_into_a_voters_record_is_rejected() {
         (many(120), false),
         (many(140), true),
     ] {
-        let with_endpoint =
-            |known: Endpoints| Endpoints::new(known.iter().chain(&added).cloned());
+        let with_endpoint = |known: Endpoints| Endpoints::new(known.iter().chain(&added).cloned());
         let (add, update) = (add_voter(key(4)), update_voter(key(2)));
 
         let mut quorum = Quorum::caught_up([1, 2, 3]);

@@ -163,7 +163,11 @@ fn a_state_machine_starts_with_the_snapshot_and_continues_with_records() {
     };
     let mut host = Host::start(config(), disk(led_by(2)));
     host.fetch(2, empty_fetch_response(None));
-    assert_eq!((loaded_snapshots(&host), host.delivered()), (vec![], vec![]), "nothing is known yet");
+    assert_eq!(
+        (loaded_snapshots(&host), host.delivered()),
+        (vec![], vec![]),
+        "nothing is known yet"
+    );
     host.fetch(2, empty_fetch_response(Some(8)));
     assert_eq!((loaded_snapshots(&host), host.delivered()), (vec![snapshot], vec![(5, 8)]));
 

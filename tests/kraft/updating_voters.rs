@@ -1,8 +1,8 @@
 //! `UpdateRaftVoter`: a voter reports new endpoints or supported versions.
 
 use crate::quorum::{
-    LEADER, Quorum, REQUEST_TIMEOUT_MS, SUPPORTED, add_voter, key, listener, key_on_disk, update_voter,
-    voter,
+    LEADER, Quorum, REQUEST_TIMEOUT_MS, SUPPORTED, add_voter, key, key_on_disk, listener,
+    update_voter, voter,
 };
 use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::ChangeError;
@@ -90,7 +90,8 @@ fn a_voter_that_does_not_support_the_kraft_version_is_not_updated() {
 fn an_endpoint_that_does_not_respond_is_not_written() {
     let mut quorum = Quorum::caught_up([1, 2, 3]);
     let before = quorum.log.clone();
-    let request = quorum.update(&UpdateVoter { endpoints: new_endpoints(), ..update_voter(key(2)) });
+    let request =
+        quorum.update(&UpdateVoter { endpoints: new_endpoints(), ..update_voter(key(2)) });
     quorum.advance(i64::from(REQUEST_TIMEOUT_MS));
     assert_eq!(quorum.error_code(request), Some(ErrorCode::RequestTimedOut));
     assert_eq!(quorum.complete_probe(SUPPORTED), Connection::Free);
@@ -188,7 +189,10 @@ fn an_update_whose_voter_does_not_respond_blocks_one_addition() {
     let _ = quorum.complete_probe(SUPPORTED);
     quorum.catch_up(key(2));
     quorum.catch_up(key(3));
-    assert_eq!((quorum.error_code(add), quorum.voter_ids()), (Some(ErrorCode::None), vec![1, 2, 3, 4]));
+    assert_eq!(
+        (quorum.error_code(add), quorum.voter_ids()),
+        (Some(ErrorCode::None), vec![1, 2, 3, 4])
+    );
 }
 
 #[test]

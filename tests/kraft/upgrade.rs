@@ -1,6 +1,8 @@
 //! The upgrade from static voters (`kraft.version` 0) to voters in the log (KAFKA-16538).
 
-use crate::quorum::{EPOCH, LEADER, Quorum, SUPPORTED, key, key_on_disk, update_voter, voter, voters};
+use crate::quorum::{
+    EPOCH, LEADER, Quorum, SUPPORTED, key, key_on_disk, update_voter, voter, voters,
+};
 use crate::seed::cases;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::log::{ControlRecord, LogVoters};

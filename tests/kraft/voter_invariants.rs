@@ -270,7 +270,9 @@ impl Log {
             match control_log.next_read(latest, self.start, end) {
                 NextRead::Nothing => return,
                 NextRead::Snapshot(id) => {
-                    control_log.load_snapshot(id.offset, self.snapshots[&id.offset].clone()).unwrap();
+                    control_log
+                        .load_snapshot(id.offset, self.snapshots[&id.offset].clone())
+                        .unwrap();
                 }
                 NextRead::Log { from } => {
                     let mut base_offset = self.start;

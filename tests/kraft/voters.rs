@@ -1,6 +1,6 @@
 //! Voters: keys, endpoints and voter sets.
 
-use crate::quorum::{key, listener, key_on_disk, voter, voters};
+use crate::quorum::{key, key_on_disk, listener, voter, voters};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::voters::{
     DirectoryId, Endpoint, Endpoints, KRaftVersion, ParseDirectoryIdError, ReplicaKey,
@@ -96,9 +96,11 @@ fn adding_rejects_a_duplicate_id() {
 #[test]
 fn removing_rejects_an_unknown_voter_and_the_last_voter() {
     let three = voters([1, 2, 3]);
-    for (replica, present) in
-        [(ReplicaKey::without_directory(4), None), (key(4), None), (key_on_disk(3, 9), Some(key(3)))]
-    {
+    for (replica, present) in [
+        (ReplicaKey::without_directory(4), None),
+        (key(4), None),
+        (key_on_disk(3, 9), Some(key(3))),
+    ] {
         let error = three.remove_voter(&replica).unwrap_err();
         assert_eq!(error, VoterChangeError::NotFound { key: replica, voter: present });
         assert_eq!(error.code(), ErrorCode::VoterNotFound);

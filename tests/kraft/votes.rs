@@ -27,7 +27,8 @@ fn a_vote_in_a_later_epoch_is_persisted_in_one_write() {
         log_end: OffsetAndEpoch::new(13, 6),
         is_pre_vote: false,
     };
-    for (mut host, delayed_fetches) in [(Host::unattached(), 0), (Host::follower(), 0), (leader, 1)] {
+    for (mut host, delayed_fetches) in [(Host::unattached(), 0), (Host::follower(), 0), (leader, 1)]
+    {
         host.tick();
         host.effects.clear();
         host.handle_vote_request(&request);

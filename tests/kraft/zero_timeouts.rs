@@ -53,7 +53,12 @@ fn run_timers(mut host: Host, is_elected: bool) -> Vec<ReplicaRole> {
             }
             roles.push(host.replica.role());
             calls += 1;
-            assert!(calls < MAX_CALLS_AT_ONCE, "{:?}: {:?}", host.replica.config(), host.replica.inspect());
+            assert!(
+                calls < MAX_CALLS_AT_ONCE,
+                "{:?}: {:?}",
+                host.replica.config(),
+                host.replica.inspect()
+            );
         }
         host.now = host.now.saturating_add(1);
     }

@@ -1,8 +1,8 @@
 //! Faulty leaders, each of which omits one safety rule.
 
+use crate::fixtures::{bits, endpoints, key, voter_set};
 use crate::model::Fault;
 use crate::replica::{Change, Log, Replica, log};
-use crate::fixtures::{bits, endpoints, key, voter_set};
 use kafka_coordination::kraft::voter_changes::{
     PendingChange, Progress, Situation, check_add, decide_add, decide_remove,
 };
@@ -11,7 +11,12 @@ use kafka_coordination::kraft::voters::SupportedVersions;
 impl Replica {
     /// Like [`change`](Self::change), but omits the rule `fault` by passing a falsified state to
     /// the crate's checks.
-    pub(crate) fn change_with_fault(&mut self, fault: Fault, change: Change, committed: &Log) -> bool {
+    pub(crate) fn change_with_fault(
+        &mut self,
+        fault: Fault,
+        change: Change,
+        committed: &Log,
+    ) -> bool {
         let (mut offset, voters) = self.voters();
         let Some(leader_state) = &mut self.leader_state else { return false };
         let mut pending =

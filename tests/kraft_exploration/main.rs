@@ -19,11 +19,11 @@
 )]
 
 mod faults;
+mod fixtures;
 mod model;
 mod properties;
 mod replica;
 mod symmetry;
-mod fixtures;
 
 use model::{Bounds, Fault};
 use stateright::{Checker, HasDiscoveries, Model};

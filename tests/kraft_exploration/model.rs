@@ -1,7 +1,7 @@
 //! The model of a quorum and its actions: elections, fetches, voter changes and crashes.
 
-use crate::replica::{Change, Log, Replica};
 use crate::fixtures::{REPLICAS, voter_set};
+use crate::replica::{Change, Log, Replica};
 use stateright::{Model, Property};
 use std::hash::{Hash, Hasher};
 

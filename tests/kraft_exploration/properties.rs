@@ -1,7 +1,7 @@
 //! The invariants (`always`) and reachability properties (`sometimes`) of the model.
 
-use crate::model::{Bounds, Quorum};
 use crate::fixtures::voter_set;
+use crate::model::{Bounds, Quorum};
 use stateright::{Expectation, Property};
 
 /// The names of the invariants.
@@ -22,7 +22,9 @@ pub(crate) fn all() -> Vec<Property<Bounds>> {
             })
         }),
         Property::<Bounds>::always("majorities overlap", |_, state| majorities_overlap(state)),
-        Property::<Bounds>::always("no committed record is lost", |_, state| !state.has_lost_commit),
+        Property::<Bounds>::always("no committed record is lost", |_, state| {
+            !state.has_lost_commit
+        }),
         Property::<Bounds>::sometimes("all changes are committed", |bounds, state| {
             let changes = state.committed.iter().filter(|entry| entry.voters.is_some());
             changes.count() == usize::from(bounds.requests) + 1
@@ -30,7 +32,8 @@ pub(crate) fn all() -> Vec<Property<Bounds>> {
         Property::<Bounds>::sometimes(
             "a later leader commits a change of an earlier one",
             |_, state| {
-                let leaders = state.leaders().filter_map(|(_, replica)| replica.leader_state.as_ref());
+                let leaders =
+                    state.leaders().filter_map(|(_, replica)| replica.leader_state.as_ref());
                 let mut leaders =
                     leaders.filter(|leader_state| leader_state.leader.high_watermark().is_some());
                 leaders.any(|leader_state| {
@@ -42,7 +45,8 @@ pub(crate) fn all() -> Vec<Property<Bounds>> {
             },
         ),
         Property::<Bounds>::sometimes("a leader has removed itself", |_, state| {
-            let mut leaders = state.leaders().filter_map(|(_, replica)| replica.leader_state.as_ref());
+            let mut leaders =
+                state.leaders().filter_map(|(_, replica)| replica.leader_state.as_ref());
             leaders.any(|leader_state| leader_state.leader.is_resignation_requested())
         }),
         Property::<Bounds>::sometimes("two replicas lead, in different epochs", |_, state| {

@@ -1,8 +1,8 @@
 //! One representative for all states that differ only by a permutation of the replicas.
 
+use crate::fixtures::REPLICAS;
 use crate::model::Quorum;
 use crate::replica::{Entry, Replica};
-use crate::fixtures::REPLICAS;
 use kafka_coordination::kraft::voter_changes::PendingChange;
 use std::sync::LazyLock;
 
@@ -38,7 +38,8 @@ pub(crate) fn canonical_encoding(state: &Quorum) -> Bytes {
 /// The permutations that sort these signatures.
 fn sorted(signatures: &[Bytes]) -> impl Iterator<Item = &'static Vec<usize>> {
     let permutations = PERMUTATIONS[signatures.len()].iter();
-    permutations.filter(|order| order.is_sorted_by(|&one, &next| signatures[one] <= signatures[next]))
+    permutations
+        .filter(|order| order.is_sorted_by(|&one, &next| signatures[one] <= signatures[next]))
 }
 
 fn permutations(count: usize) -> Vec<Vec<usize>> {

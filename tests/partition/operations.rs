@@ -171,7 +171,8 @@ impl World<'_> {
             isr: self.input.pick(&[replicas, replicas, &[1, 2], &[1]]),
         };
         // The controller changes no ISR without a new epoch.
-        let (isr, epochs): (Vec<_>, _) = (partition.isr().collect(), PartitionSnapshot::of(partition).epochs);
+        let (isr, epochs): (Vec<_>, _) =
+            (partition.isr().collect(), PartitionSnapshot::of(partition).epochs);
         if partition.is_leader()
             && (registration.leader_epoch, registration.partition_epoch) == epochs
         {
@@ -278,12 +279,17 @@ impl World<'_> {
         let has_stopped_fetching = |it: &RemoteReplica| {
             self.now.millis_since(self.model.last_fetch[&(partition.key(), it.id())]) > LAG_MS
         };
-        let has_out_of_sync_member = followers.iter().any(|it| it.is_in_isr() && is_lagging(it) && has_stopped_fetching(it));
+        let has_out_of_sync_member =
+            followers.iter().any(|it| it.is_in_isr() && is_lagging(it) && has_stopped_fetching(it));
         // An earlier proposal of the partition may be queued behind a request without a response.
         let is_blocked = self.model.is_alter_in_flight;
-        assert!(!has_out_of_sync_member || is_blocked || partition.has_pending_isr_change(), "PR-9: no shrink");
-        let may_wait =
-            |it: &RemoteReplica| is_lagging(it) && (it.is_in_maximal_isr() || !has_stopped_fetching(it));
+        assert!(
+            !has_out_of_sync_member || is_blocked || partition.has_pending_isr_change(),
+            "PR-9: no shrink"
+        );
+        let may_wait = |it: &RemoteReplica| {
+            is_lagging(it) && (it.is_in_maximal_isr() || !has_stopped_fetching(it))
+        };
         if partition.is_leader() && !partition.is_under_min_isr() && !followers.iter().any(may_wait)
         {
             assert_eq!(log.high_watermark(), log.end_offset(), "PR-9: not committed");

@@ -88,12 +88,16 @@ fn a_follower_fetches_at_once_after_a_truncation_that_follows_an_error() {
     host.append(10, Acks::Leader);
     // The new leader has not seen its election yet.
     host.apply_registration(2, (1, 1), &[2]);
-    host.fetch_from_leader(FetchedPartition { error: ErrorCode::UnknownLeaderEpoch, ..response(-1, -1) }, &[]);
+    host.fetch_from_leader(
+        FetchedPartition { error: ErrorCode::UnknownLeaderEpoch, ..response(-1, -1) },
+        &[],
+    );
     assert!(host.manager.begin_fetch(2, host.now).is_none());
 
     host.advance(1_000);
     let diverging_epoch = Some(OffsetAndEpoch::new(6, 0));
-    let operation = host.fetch_from_leader(FetchedPartition { diverging_epoch, ..response(0, 6) }, &[]);
+    let operation =
+        host.fetch_from_leader(FetchedPartition { diverging_epoch, ..response(0, 6) }, &[]);
     assert_eq!(operation, Some(LogOperation::Truncate { end_offset: 6 }));
     assert!(host.manager.begin_fetch(2, host.now).is_some());
 }

@@ -12,7 +12,10 @@ const ACCEPTED: AppendOutcome = AppendOutcome::Accepted;
 #[test]
 fn a_client_without_epoch_is_rejected() {
     let mut log = Log::without_verification();
-    assert_eq!(log.append_from_client(&data(1, -1, 0, 0, 0)), AppendOutcome::Rejected(ErrorCode::InvalidRecord));
+    assert_eq!(
+        log.append_from_client(&data(1, -1, 0, 0, 0)),
+        AppendOutcome::Rejected(ErrorCode::InvalidRecord)
+    );
     assert_eq!(
         log.append_as_follower(&data(1, -1, 0, 0, 0)),
         ACCEPTED,
@@ -27,7 +30,11 @@ fn the_first_sequence_of_an_unknown_producer_is_checked_as_configured() {
     let strict = ProducerConfig::default().with_first_sequence(FirstSequence::ZeroInNewLog);
     let mut log = Log::new(strict.clone());
     assert_eq!(log.append_from_client(&data(1, 0, 17, 21, 0)), OUT_OF_ORDER);
-    assert_eq!(log.append_as_follower(&data(2, 0, 17, 21, 0)), ACCEPTED, "replication is not checked");
+    assert_eq!(
+        log.append_as_follower(&data(2, 0, 17, 21, 0)),
+        ACCEPTED,
+        "replication is not checked"
+    );
 
     let mut log = Log::new(strict.clone());
     assert_eq!(log.append_from_client(&data(1, 0, 0, 16, 0)), ACCEPTED);
@@ -35,14 +42,22 @@ fn the_first_sequence_of_an_unknown_producer_is_checked_as_configured() {
 
     let mut log = Log::new(strict.clone());
     assert!(log.states.truncate_fully(40).is_empty());
-    assert_eq!(log.append_from_client(&data(1, 0, 17, 21, 40)), ACCEPTED, "emptied by deletion of records");
+    assert_eq!(
+        log.append_from_client(&data(1, 0, 17, 21, 40)),
+        ACCEPTED,
+        "emptied by deletion of records"
+    );
 
     let mut log = Log::new(strict);
     assert_eq!(log.append_from_client(&data(2, 0, 0, 4, 0)), ACCEPTED);
     assert_eq!(log.append_from_client(&data(1, 0, 17, 21, 5)), ACCEPTED, "another producer wrote");
 
     let mut log = Log::new(ProducerConfig::default());
-    assert_eq!(log.append_from_client(&data(1, 0, 17, 21, 0)), ACCEPTED, "the default is as in Kafka");
+    assert_eq!(
+        log.append_from_client(&data(1, 0, 17, 21, 0)),
+        ACCEPTED,
+        "the default is as in Kafka"
+    );
 
     let mut log = Log::new(ProducerConfig::default().with_first_sequence(FirstSequence::Zero));
     assert!(log.states.truncate_fully(40).is_empty());

@@ -1,6 +1,6 @@
 //! Expiration and eviction of producers.
 
-use crate::log::{AppendOutcome, Log, data, marker, with_timestamp, transactional};
+use crate::log::{AppendOutcome, Log, data, marker, transactional, with_timestamp};
 use core::time::Duration;
 use kafka_coordination::producer::{
     ExpiryTime, MarkerKind, Origin, ProducerAppendError, ProducerConfig, ProducerVerdict,
@@ -19,7 +19,10 @@ fn at_the_limit_the_producers_that_expire_first_are_evicted() {
     let mut log = Log::with_max_producers(32);
     for producer in 0..32 {
         let timestamp = 1_000 - producer;
-        assert_eq!(log.append_from_client(&with_timestamp(data(producer, 0, 0, 0, producer), timestamp)), ACCEPTED);
+        assert_eq!(
+            log.append_from_client(&with_timestamp(data(producer, 0, 0, 0, producer), timestamp)),
+            ACCEPTED
+        );
     }
     assert_eq!(log.append_from_client(&with_timestamp(data(100, 0, 0, 0, 40), 0)), ACCEPTED);
     let expected: Vec<_> = (0..30).chain([100]).collect();
@@ -30,7 +33,11 @@ fn at_the_limit_the_producers_that_expire_first_are_evicted() {
 fn with_equal_timestamps_the_lower_producer_ids_are_evicted() {
     let mut log = Log::with_max_producers(4);
     for producer in [3, 1, 2, 4, 5, 6] {
-        assert_eq!(log.append_from_client(&data(producer, 0, 0, 0, producer * 10)), ACCEPTED, "{producer}");
+        assert_eq!(
+            log.append_from_client(&data(producer, 0, 0, 0, producer * 10)),
+            ACCEPTED,
+            "{producer}"
+        );
         log.states.set_map_end_offset(0);
     }
     assert_eq!(log.ids(), [3, 4, 5, 6]);
@@ -45,7 +52,11 @@ fn a_producer_with_an_open_transaction_is_never_evicted() {
     assert_eq!(log.ids(), [1, 3]);
     let rejected = AppendOutcome::Rejected(ErrorCode::NotEnoughReplicas);
     assert_eq!(log.append_from_client(&data(4, 0, 0, 0, 3)), rejected);
-    assert_eq!(log.append_as_follower(&data(4, 0, 0, 0, 3)), ACCEPTED, "replication ignores the limit");
+    assert_eq!(
+        log.append_as_follower(&data(4, 0, 0, 0, 3)),
+        ACCEPTED,
+        "replication ignores the limit"
+    );
     assert_eq!(log.ids(), [1, 3, 4]);
     let end = marker(1, 0, MarkerKind::Commit, 0, 4);
     assert_eq!(log.marker(TransactionVersion::V0, &end), ACCEPTED);
@@ -88,12 +99,18 @@ fn expiration_uses_the_record_timestamp_or_the_append_time() {
     {
         let mut log = Log::new(expiring_after(1000));
         log.now = 50_000;
-        assert_eq!(log.append_from_client(&with_timestamp(data(1, 0, 0, 0, 0), timestamp)), ACCEPTED);
+        assert_eq!(
+            log.append_from_client(&with_timestamp(data(1, 0, 0, 0, 0), timestamp)),
+            ACCEPTED
+        );
         assert_eq!(log.expire(50_000) == 0, is_kept, "timestamp {timestamp}");
 
         let mut log = Log::new(expiring_after(1000).with_expiry_time(ExpiryTime::Append));
         log.now = 50_000;
-        assert_eq!(log.append_from_client(&with_timestamp(data(1, 0, 0, 0, 0), timestamp)), ACCEPTED);
+        assert_eq!(
+            log.append_from_client(&with_timestamp(data(1, 0, 0, 0, 0), timestamp)),
+            ACCEPTED
+        );
         assert_eq!(log.expire(50_999), 0, "timestamp {timestamp}");
         assert_eq!(log.expire(51_000), 1, "timestamp {timestamp}");
     }

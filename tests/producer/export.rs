@@ -12,9 +12,18 @@ use kafka_coordination::producer::{
 /// A state with every field in use.
 fn populated_state() -> ExportedProducers {
     let mut log = Log::new(ProducerConfig::default().with_verification(Verify::Off));
-    assert_eq!(log.append_from_client(&transactional(data(1, 0, 0, 4, 0))), AppendOutcome::Accepted);
-    assert_eq!(log.append_from_client(&transactional(data(2, 0, 0, 4, 5))), AppendOutcome::Accepted);
-    assert_eq!(log.append_from_client(&transactional(data(3, 0, 0, 4, 10))), AppendOutcome::Accepted);
+    assert_eq!(
+        log.append_from_client(&transactional(data(1, 0, 0, 4, 0))),
+        AppendOutcome::Accepted
+    );
+    assert_eq!(
+        log.append_from_client(&transactional(data(2, 0, 0, 4, 5))),
+        AppendOutcome::Accepted
+    );
+    assert_eq!(
+        log.append_from_client(&transactional(data(3, 0, 0, 4, 10))),
+        AppendOutcome::Accepted
+    );
     let end = |producer, offset| marker(producer, 0, MarkerKind::Abort, 0, offset);
     assert_eq!(log.append_as_follower(&end(2, 15)), AppendOutcome::Accepted);
     log.confirm();
@@ -60,7 +69,10 @@ fn an_inconsistent_state_is_not_imported() {
     let shared = import_error(|it| it.unreplicated[0].first_offset = 0);
     assert_eq!(shared, ProducerStateError::Transaction { producer_id: 2, first_offset: 0 });
     let negative_marker_offset = import_error(|it| it.unreplicated[0].last_offset = -1);
-    assert_eq!(negative_marker_offset, ProducerStateError::Transaction { producer_id: 2, first_offset: 5 });
+    assert_eq!(
+        negative_marker_offset,
+        ProducerStateError::Transaction { producer_id: 2, first_offset: 5 }
+    );
     let unissued_guard = import_error(|it| it.next_guard = it.verifications[0].1.guard());
     assert_eq!(unissued_guard, ProducerStateError::Verification { producer_id: 7, guard: 1 });
     let doubled = import_error(|it| it.verifications.push(it.verifications[0]));
@@ -102,7 +114,10 @@ fn append_times_are_exported_and_imported() {
 fn a_state_is_rebuilt_from_stored_producer_entries() {
     let mut log = Log::without_verification();
     assert_eq!(log.append_from_client(&data(2, 0, 0, 4, 0)), AppendOutcome::Accepted);
-    assert_eq!(log.append_from_client(&transactional(data(1, 0, 0, 4, 5))), AppendOutcome::Accepted);
+    assert_eq!(
+        log.append_from_client(&transactional(data(1, 0, 0, 4, 5))),
+        AppendOutcome::Accepted
+    );
     let stored: Vec<_> = log.states.producers().map(|(id, entry)| (id, *entry)).collect();
     let config = log.states.config().clone();
     let backwards = stored.iter().rev().copied();

@@ -152,7 +152,8 @@ fn a_snapshot_that_is_neither_loaded_nor_dropped_is_skipped() {
 /// truncation.
 #[test]
 fn a_snapshot_with_an_open_transaction_is_followed_by_a_replay_even_if_the_state_was_empty() {
-    for (current_txn_first_offset, next) in [(5, replay(10, 10, 15)), (-1, RebuildStep::Write(15))] {
+    for (current_txn_first_offset, next) in [(5, replay(10, 10, 15)), (-1, RebuildStep::Write(15))]
+    {
         let entry = SnapshotEntry {
             producer_id: 1,
             producer_epoch: 0,
@@ -286,7 +287,10 @@ fn a_longer_replay_caches_more_batches_for_duplicate_detection() {
     let mut log = Log::new(ProducerConfig::default());
     let mut snapshots = Vec::new();
     for number in 0..4 {
-        assert_eq!(log.append_from_client(&data(1, 0, number, number, i64::from(number))), ACCEPTED);
+        assert_eq!(
+            log.append_from_client(&data(1, 0, number, number, i64::from(number))),
+            ACCEPTED
+        );
         snapshots.push(snapshot_entries(&log.states));
         log.states.snapshot_written(i64::from(number) + 1);
     }

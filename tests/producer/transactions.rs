@@ -1,6 +1,8 @@
 //! Transactions, where the crate deviates from Kafka.
 
-use crate::log::{AppendOutcome, FENCED, INVALID_STATE, Log, data, emptied_marker, marker, transactional};
+use crate::log::{
+    AppendOutcome, FENCED, INVALID_STATE, Log, data, emptied_marker, marker, transactional,
+};
 use kafka_coordination::producer::{MarkerKind, Origin, ProducerVerdict, TransactionVersion};
 use kafka_coordination::{ErrorCode, Timestamp};
 
@@ -72,5 +74,8 @@ fn two_transactions_cannot_have_the_same_first_offset() {
     let mut log = Log::with_max_producers(4);
     assert_eq!(log.append_as_follower(&transactional(data(1, 0, 0, 0, 7))), ACCEPTED);
     let same = transactional(data(2, 0, 0, 0, 7));
-    assert_eq!(log.append_as_follower(&same), AppendOutcome::Rejected(ErrorCode::UnknownServerError));
+    assert_eq!(
+        log.append_as_follower(&same),
+        AppendOutcome::Rejected(ErrorCode::UnknownServerError)
+    );
 }

@@ -5,7 +5,7 @@ use crate::disk::{Disk, Snapshot};
 use crate::event::{Event, Events};
 use crate::fault::Fault;
 use crate::in_flight::InFlightRequests;
-use crate::node::{StateMachine, Node, Release, config, key, static_voter, voter};
+use crate::node::{Node, Release, StateMachine, config, key, static_voter, voter};
 use crate::plan::{Plan, VoterSource};
 use crate::replica_invariants::{Cause, check_log_view};
 use crate::rng::Rng;
@@ -235,7 +235,9 @@ impl Cluster {
     fn have_made_progress(&self, except: &[usize]) -> bool {
         let Some(target_offset) = self.target_offset else { return false };
         self.nodes.iter().filter(|node| !except.contains(&node.index)).all(|node| {
-            node.replica.as_ref().is_some_and(|replica| replica.log().high_watermark() >= target_offset)
+            node.replica
+                .as_ref()
+                .is_some_and(|replica| replica.log().high_watermark() >= target_offset)
         })
     }
 
@@ -268,7 +270,11 @@ impl Cluster {
             self.report.election.get_or_insert(self.now - self.plan.healed_at);
         }
         let is_late = self.now - self.plan.healed_at > ELECTION_DEADLINE_MS;
-        if self.is_healed && is_late && !self.has_leader_since_heal && why_stuck(&self.nodes).is_none() {
+        if self.is_healed
+            && is_late
+            && !self.has_leader_since_heal
+            && why_stuck(&self.nodes).is_none()
+        {
             let states = self.nodes.iter().map(|node| self.describe(node.index));
             return Err(format!("there is no leader: {:#?}", states.collect::<Vec<_>>()));
         }
@@ -333,11 +339,16 @@ fn new_node(index: usize, voters: &VoterSet, plan: &Plan, rng: &mut Rng) -> Node
     config.append_linger_ms = rng.number(30);
     // If the run has nodes with old versions, half of the other nodes also behave like Kafka.
     let release = match rng.number(1_000) {
-        sample if sample < plan.old_release_rate && plan.voter_source == VoterSource::Configuration => {
+        sample
+            if sample < plan.old_release_rate
+                && plan.voter_source == VoterSource::Configuration =>
+        {
             Release::WithoutDirectories
         }
         sample if sample < plan.old_release_rate => Release::WithoutPreVotes,
-        sample if sample < plan.old_release_rate.midpoint(1_000) && plan.old_release_rate > 0 => Release::Kafka,
+        sample if sample < plan.old_release_rate.midpoint(1_000) && plan.old_release_rate > 0 => {
+            Release::Kafka
+        }
         _ => Release::New,
     };
     Node {

@@ -83,7 +83,8 @@ pub(crate) fn stale_response(
             let end = node.disk.end_offset();
             body.records.retain(|batch| batch.base_offset >= end);
             let mut in_flight = node.in_flight.iter();
-            let (correlation, _) = in_flight.find(|(_, request)| matches!(request, Request::Fetch(_)))?;
+            let (correlation, _) =
+                in_flight.find(|(_, request)| matches!(request, Request::Fetch(_)))?;
             Some((correlation, response))
         }
         _ => None,
@@ -99,7 +100,10 @@ fn vote_to(in_flight: &InFlightRequests, node: Option<usize>) -> Option<Correlat
         }
         _ => false,
     };
-    in_flight.iter().find(|(_, request)| is_vote_to_node(request)).map(|(correlation, _)| correlation)
+    in_flight
+        .iter()
+        .find(|(_, request)| is_vote_to_node(request))
+        .map(|(correlation, _)| correlation)
 }
 
 /// If `response` grants a vote, returns another in-flight vote request for which to count it too.

@@ -1,11 +1,11 @@
 //! The host of a replica: it executes the replica's effects (sends, appends, flushes), and checks
 //! its invariants.
 
-use crate::faulty_replica;
 use crate::cluster::Cluster;
 use crate::coverage::Cell;
 use crate::event::Event;
 use crate::fault::Fault;
+use crate::faulty_replica;
 use crate::message::{inject_error, response};
 use crate::node::{index_of, voter};
 use crate::replica_invariants::{
@@ -33,7 +33,9 @@ impl Cluster {
         let state = replica.inspect().state();
         let transition_count = replica.inspect().generation() - node.generation;
         if usize::try_from(transition_count) != Ok(entered.len()) {
-            return Err(format!("node {index} makes {transition_count} transitions, and reports {entered:?}"));
+            return Err(format!(
+                "node {index} makes {transition_count} transitions, and reports {entered:?}"
+            ));
         }
         let is_observer = !node.is_voter();
         let was_observer = node.observed.as_ref().is_none_or(|observed| observed.is_observer);
@@ -216,7 +218,9 @@ impl Cluster {
             ReplicaEffect::OpenSnapshot(_) | ReplicaEffect::DropSnapshot => {
                 self.nodes[index].snapshot_bytes_received = 0;
             }
-            ReplicaEffect::WriteSnapshot(bytes) => self.nodes[index].snapshot_bytes_received += bytes.len(),
+            ReplicaEffect::WriteSnapshot(bytes) => {
+                self.nodes[index].snapshot_bytes_received += bytes.len()
+            }
             ReplicaEffect::InstallSnapshot(id) => self.install(index, id)?,
             ReplicaEffect::Deliver { from, to } => self.deliver(index, from, to)?,
             ReplicaEffect::LoadSnapshot(id) => self.load(index, id)?,

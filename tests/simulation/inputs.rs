@@ -1,14 +1,14 @@
 //! The inputs of a replica: time, messages, I/O results, starts and crashes.
 
-use crate::faulty_replica;
 use crate::cases::StartCase;
 use crate::cluster::Cluster;
 use crate::disk::Disk;
 use crate::event::Event;
 use crate::fault::Fault;
+use crate::faulty_replica;
 use crate::in_flight::{Expectation, InFlightRequests};
 use crate::message::deliver;
-use crate::node::{StateMachine, Node, PendingRequest, directory};
+use crate::node::{Node, PendingRequest, StateMachine, directory};
 use crate::prediction::{self, Prediction};
 use crate::replica_invariants::Cause;
 use crate::transitions::{self, State};
@@ -186,7 +186,8 @@ impl Cluster {
             Expectation::MaybeTimedOut => node.handle_response(correlation, response, clock),
             Expectation::No => {
                 let before = node.replica.as_ref().and_then(Replica::next_deadline);
-                let rewritten = fault.and_then(|fault| faulty_replica::stale_response(fault, node, from, &response));
+                let rewritten = fault
+                    .and_then(|fault| faulty_replica::stale_response(fault, node, from, &response));
                 if let Some((correlation, response)) = rewritten {
                     let _ = node.in_flight.record_response(correlation, clock, timeout_ms);
                     node.handle_response(correlation, response, clock);
@@ -260,7 +261,9 @@ fn initial_state(node: &Node, storage: &Storage) -> (StartCase, State) {
         );
     }
     match (leader, voted) {
-        (Some(leader), _) if leader == key.id => (StartCase::WasLeader, state(Resigned, Some(leader))),
+        (Some(leader), _) if leader == key.id => {
+            (StartCase::WasLeader, state(Resigned, Some(leader)))
+        }
         (Some(leader), _) if voters.endpoints(leader).is_empty() => {
             (StartCase::WasFollowerWithoutEndpoints, state(Unattached, Some(leader)))
         }

@@ -22,7 +22,6 @@
     reason = "a test program, which fails by panicking"
 )]
 
-mod faulty_replica;
 mod cases;
 mod clients;
 mod cluster;
@@ -32,6 +31,7 @@ mod disk;
 mod event;
 mod fault;
 mod fault_injection;
+mod faulty_replica;
 mod host;
 mod in_flight;
 mod inputs;

@@ -1,8 +1,8 @@
 //! Passes requests to a replica, and converts its replies to responses.
 
-use crate::faulty_replica::high_watermark_by_count;
 use crate::disk::control_records;
 use crate::fault::Fault;
+use crate::faulty_replica::high_watermark_by_count;
 use crate::node::{LISTENER, Node, Release};
 use crate::rng::Rng;
 use bytes::Bytes;

@@ -134,7 +134,10 @@ impl<'a> Receiver<'a> {
             (Some(named), Some(known))
                 if named == known && self.state.kind == Unattached && !lacks_endpoints =>
             {
-                return predict(MessageCase::LeaderEndpointsLearned, ExpectedTransition::Enters(follows));
+                return predict(
+                    MessageCase::LeaderEndpointsLearned,
+                    ExpectedTransition::Enters(follows),
+                );
             }
             _ => {}
         }

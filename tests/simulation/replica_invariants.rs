@@ -9,7 +9,7 @@
 //! - Only responses of its leader reset a follower's fetch timeout.
 //! - Every request gets its response in time.
 
-use crate::node::{StateMachine, Node, Observed};
+use crate::node::{Node, Observed, StateMachine};
 use crate::safety::Safety;
 use crate::transitions::State;
 use kafka_coordination::Monotonic;
@@ -278,7 +278,8 @@ pub(crate) fn check_log_view(node: &Node) -> Result<(), String> {
     let changes = entries.chain([from]).filter(|offset| *offset >= from);
     for offset in changes.filter(|offset| *offset < from_disk.next_offset()) {
         let (read, known) = (from_disk.voters_at(offset), control_log.voters_at(offset));
-        if read != known || from_disk.kraft_version_at(offset) != control_log.kraft_version_at(offset)
+        if read != known
+            || from_disk.kraft_version_at(offset) != control_log.kraft_version_at(offset)
         {
             return Err(format!("node {index} knows {known:?} at {offset}, its log has {read:?}"));
         }

@@ -182,9 +182,7 @@ impl Safety {
         for batch in &self.committed[first..end] {
             let held = node.disk.batch_at(batch.base_offset);
             if !held.is_some_and(|held| is_same(held, batch)) {
-                return Err(format!(
-                    "leader {index} lacks the committed {batch:?}, has {held:?}"
-                ));
+                return Err(format!("leader {index} lacks the committed {batch:?}, has {held:?}"));
             }
         }
         let committed = self.committed[..end].last().map_or(0, |batch| batch.last_offset + 1);

@@ -112,7 +112,10 @@ impl Cluster {
         let snapshot = snapshot.ok_or_else(|| format!("no node has taken snapshot {id}"))?;
         let (now, node) = (self.now, &mut self.nodes[index]);
         if node.snapshot_bytes_received != SNAPSHOT_SIZE {
-            return Err(format!("node {index} has {} bytes of a snapshot", node.snapshot_bytes_received));
+            return Err(format!(
+                "node {index} has {} bytes of a snapshot",
+                node.snapshot_bytes_received
+            ));
         }
         node.snapshot_bytes_received = 0;
         let control = snapshot.control.clone();

@@ -131,7 +131,10 @@ impl Host {
     }
 
     /// Completes the write in flight with `result`.
-    pub(crate) fn complete_write(&mut self, result: Result<(), ErrorCode>) -> Option<GroupResponse> {
+    pub(crate) fn complete_write(
+        &mut self,
+        result: Result<(), ErrorCode>,
+    ) -> Option<GroupResponse> {
         self.defers_appends = false;
         let refused = result.err().and_then(|code| Some((self.held.take()?.id(), code)));
         self.call(|groups, env| {

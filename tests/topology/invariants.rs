@@ -34,7 +34,7 @@
 //! a few operations on one group.
 
 use crate::deviations::group;
-use crate::driver::{GROUPS, Step, execute_step, broker, broker_of, complete_all, steps};
+use crate::driver::{GROUPS, Step, broker, broker_of, complete_all, execute_step, steps};
 use crate::operations::run_input;
 use crate::seed::cases;
 use crate::streams_broker::{Behaviour, Broker, Event, Response};

@@ -354,11 +354,16 @@ impl Host<'_> {
     fn check(&self) {
         if let Some(state) = self.manager.export() {
             let is_kept = |id: &OperationId| state.operations.iter().any(|it| it.0 == *id);
-            assert!(self.waiting.iter().all(is_kept), "{:?} is missing from the state", self.waiting);
+            assert!(
+                self.waiting.iter().all(is_kept),
+                "{:?} is missing from the state",
+                self.waiting
+            );
             let is_issued = state.calls.iter().all(|call| self.issued.contains(&call.token));
             assert!(is_issued, "a call is awaited that is never made: {:?}", state.calls);
             let config = self.manager.config().clone();
-            let imported = TopologyManager::import(config, &state).expect("an exported state is valid");
+            let imported =
+                TopologyManager::import(config, &state).expect("an exported state is valid");
             assert_eq!(imported.export(), Some(state));
         }
     }

@@ -77,7 +77,11 @@ fn kafka_20748_a_push_recovers_from_a_crash_at_every_step() {
         broker.cleanup(2);
         let deletes = broker.events.iter().filter(|it| matches!(it, Event::Delete { .. })).count();
         assert_eq!(deletes == 1, is_deletable, "{steps} steps");
-        assert_eq!((stored(&broker, "g"), broker.plugin.description_epoch("g")), (-1, None), "{steps} steps");
+        assert_eq!(
+            (stored(&broker, "g"), broker.plugin.description_epoch("g")),
+            (-1, None),
+            "{steps} steps"
+        );
     }
 }
 
@@ -136,7 +140,10 @@ fn kafka_20623_a_heartbeat_requests_the_description_if_all_conditions_hold() {
         let mut manager = manager(present);
         assert!(is_requested_by(&mut manager, &requested), "{requested:?}");
         assert_eq!(manager.push_window("g").unwrap().epoch, requested.current.unwrap().get());
-        assert!(!is_requested_by(&mut manager, &requested), "the second member in the same instant");
+        assert!(
+            !is_requested_by(&mut manager, &requested),
+            "the second member in the same instant"
+        );
     }
     let mut manager = manager(present);
     assert!(is_requested_by(&mut manager, &Heartbeat { current: Some(epoch(2)), ..base }));

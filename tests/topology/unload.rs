@@ -30,7 +30,11 @@ fn unloading_a_shard_fails_every_waiting_request() {
     assert!(newer.token() > call.token());
     manager.set_ended(&call, Ending::Done, &group, &mut ZeroRandom, at(0));
     let drained = drain(&mut manager, &mut group, at(0));
-    assert_eq!(drained.pushes, [(waits_for_the_plugin, not_coordinator())], "and nothing is written");
+    assert_eq!(
+        drained.pushes,
+        [(waits_for_the_plugin, not_coordinator())],
+        "and nothing is written"
+    );
     assert!(manager.is_busy("g"), "locked by the newer push");
     manager.set_ended(&newer, Ending::Done, &group, &mut ZeroRandom, at(0));
     assert_eq!(drain(&mut manager, &mut group, at(0)).pushes, [(retry, Ok(()))]);

@@ -21,7 +21,10 @@ fn a_group_expires_or_converts_before_the_record_of_its_delete_is_committed() {
         broker.log.latest.0.get("g").map(|group| group.kind.clone())
     };
     assert_eq!(final_group_type(|broker| broker.expire_groups(1)), None);
-    assert_eq!(final_group_type(|broker| broker.classic_join(1, "g", "")).as_deref(), Some("classic"));
+    assert_eq!(
+        final_group_type(|broker| broker.classic_join(1, "g", "")).as_deref(),
+        Some("classic")
+    );
 }
 
 /// The group is no longer empty, so there is nothing to convert.

@@ -56,7 +56,9 @@ impl Kafka {
     fn mark(&mut self, operation: u64, kind: Kind, view: View) {
         let caller = if matches!(kind, Kind::Push(_)) { Caller::Push } else { Caller::Delete };
         match (mark(view.latest.streams().as_ref(), caller), kind) {
-            (Mark::Refused, Kind::DeleteGroups) => self.set_stage(operation, kind, Stage::RemovalQueued),
+            (Mark::Refused, Kind::DeleteGroups) => {
+                self.set_stage(operation, kind, Stage::RemovalQueued)
+            }
             (Mark::Refused, _) => {}
             (Mark::Covered, _) => {
                 self.set_stage(operation, kind, Stage::WritingBarrier);
@@ -115,7 +117,10 @@ impl Coordinator for Kafka {
     fn delete_groups(&mut self, view: View) {
         let is_stored =
             view.committed.streams().is_some_and(|group| group.belief.stored.wants_delete());
-        self.begin(Kind::DeleteGroups, if is_stored { Stage::BarrierQueued } else { Stage::RemovalQueued });
+        self.begin(
+            Kind::DeleteGroups,
+            if is_stored { Stage::BarrierQueued } else { Stage::RemovalQueued },
+        );
     }
 
     fn classic_join(&mut self, view: View) {
@@ -128,8 +133,9 @@ impl Coordinator for Kafka {
     }
 
     fn scheduled(&self) -> Vec<u64> {
-        let is_scheduled =
-            |stage: &Stage| !matches!(stage, Stage::WritingBarrier | Stage::Calling | Stage::WritingFinal);
+        let is_scheduled = |stage: &Stage| {
+            !matches!(stage, Stage::WritingBarrier | Stage::Calling | Stage::WritingFinal)
+        };
         let scheduled = self.operations.iter().filter(|(_, (_, stage))| is_scheduled(stage));
         scheduled.map(|(operation, _)| *operation).collect()
     }
@@ -144,8 +150,12 @@ impl Coordinator for Kafka {
                 self.set_stage(operation, kind, Stage::FinalWriteAfterJoinQueued);
             }
             Stage::RemovalQueued => self.effects.push_back(Effect::Tombstone),
-            Stage::FinalWriteAfterJoinQueued => self.finish(operation, kind, CallResult::Done, view),
-            Stage::WritingBarrier | Stage::Calling | Stage::WritingFinal => self.set_stage(operation, kind, stage),
+            Stage::FinalWriteAfterJoinQueued => {
+                self.finish(operation, kind, CallResult::Done, view)
+            }
+            Stage::WritingBarrier | Stage::Calling | Stage::WritingFinal => {
+                self.set_stage(operation, kind, stage)
+            }
         }
     }
 
@@ -161,7 +171,9 @@ impl Coordinator for Kafka {
                 self.effects.push_back(Effect::Call(Call { token, sets }));
             }
             // The group is removed whether or not the final write was committed.
-            (Stage::WritingFinal, Kind::DeleteGroups, _) => self.set_stage(operation, kind, Stage::RemovalQueued),
+            (Stage::WritingFinal, Kind::DeleteGroups, _) => {
+                self.set_stage(operation, kind, Stage::RemovalQueued)
+            }
             _ => {}
         }
     }
@@ -170,7 +182,9 @@ impl Coordinator for Kafka {
         let Some(operation) = self.calls.remove(&call.token) else { return };
         let Some((kind, _)) = self.operations.remove(&operation) else { return };
         match (kind, end) {
-            (Kind::Conversion, CallResult::Done) => self.set_stage(operation, kind, Stage::RemovalQueued),
+            (Kind::Conversion, CallResult::Done) => {
+                self.set_stage(operation, kind, Stage::RemovalQueued)
+            }
             (Kind::Push(_), CallResult::Done | CallResult::Refused) | (_, CallResult::Done) => {
                 self.set_stage(operation, kind, Stage::FinalWriteQueued(end));
             }

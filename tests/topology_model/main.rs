@@ -28,6 +28,6 @@ mod invariants;
 mod kafka;
 mod manager;
 mod proof;
-mod search;
 mod races;
+mod search;
 mod world;

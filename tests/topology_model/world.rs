@@ -234,8 +234,12 @@ impl<C: Coordinator> World<C> {
             allow(true, Action::ZombieLands(at));
             allow(true, Action::DropZombie(at));
         }
-        let old_calls_ended = self.zombies.is_empty() && self.in_flight.iter().all(|it| it.has_landed);
-        allow(self.awaits_old_calls && (old_calls_ended || self.has_fault(Fault::CallsLiveLonger)), Action::Wait);
+        let old_calls_ended =
+            self.zombies.is_empty() && self.in_flight.iter().all(|it| it.has_landed);
+        allow(
+            self.awaits_old_calls && (old_calls_ended || self.has_fault(Fault::CallsLiveLonger)),
+            Action::Wait,
+        );
         if remaining.crashes > 0 {
             for kept in 0..=self.pending.len() {
                 allow(true, Action::Crash(kept));

@@ -106,7 +106,10 @@ fn the_runs_cover_every_scenario() {
             };
             count("an id expires", entry.is_none());
             count("a transaction times out", values.is_some_and(is_timed_out));
-            count("a producer epoch is exhausted", values.is_some_and(|it| it.next_producer_id != -1));
+            count(
+                "a producer epoch is exhausted",
+                values.is_some_and(|it| it.next_producer_id != -1),
+            );
         }
         count("a commit", step.marks.iter().any(|(_, marker, _)| marker.commit));
         count("a late result", step.event == Event::StaleResult);
@@ -158,7 +161,9 @@ fn the_log_matches_the_entries_in_memory() {
                     values.next_producer_id = entry.values.next_producer_id;
                     values.client_version = entry.values.client_version;
                 }
-                if id_state.has_failed_fence || id_state.pending == Some(TransactionState::PrepareAbort) {
+                if id_state.has_failed_fence
+                    || id_state.pending == Some(TransactionState::PrepareAbort)
+                {
                     values.producer_epoch = entry.values.producer_epoch;
                 }
                 assert_eq!(values, entry.values, "{id}");
@@ -224,7 +229,10 @@ fn init_returns_a_producer_that_was_never_returned_before() {
             match requests[request].1 {
                 ClientRequest::Init(None) => assert!(is_new, "{producer:?} is returned twice"),
                 ClientRequest::Init(Some(expected)) if !is_new => {
-                    assert!(follows(producer, expected), "{producer:?} is returned twice, after {expected:?}");
+                    assert!(
+                        follows(producer, expected),
+                        "{producer:?} is returned twice, after {expected:?}"
+                    );
                 }
                 _ => {}
             }
@@ -327,7 +335,9 @@ fn every_partition_that_was_added_gets_the_marker() {
                 }
                 // The new coordinator continues with what is in the log, and sends all markers
                 // again.
-                Event::Failover => step.ids.iter().map(|(&id, id_state)| (id, &id_state.entry)).collect(),
+                Event::Failover => {
+                    step.ids.iter().map(|(&id, id_state)| (id, &id_state.entry)).collect()
+                }
                 _ => Vec::new(),
             };
             for (id, entry) in logged {
@@ -461,7 +471,8 @@ fn a_refused_request_changes_nothing() {
 #[test]
 fn late_results_change_nothing() {
     check_all_runs(|history| {
-        for (before, step) in history.changes().filter(|(_, step)| step.event == Event::StaleResult) {
+        for (before, step) in history.changes().filter(|(_, step)| step.event == Event::StaleResult)
+        {
             assert_eq!(*before, step.ids);
             assert!(
                 step.sent_responses.is_empty() && step.writes.is_empty() && step.marks.is_empty()

@@ -19,7 +19,12 @@ fn bytes_of(hex: &str) -> Vec<u8> {
 }
 
 /// Checks that the request encodes to these bytes, and that the bytes decode to the request.
-fn assert_request_bytes(versions: RangeInclusive<i16>, hex: &str, length: usize, make: fn(i16) -> FetchRequest) {
+fn assert_request_bytes(
+    versions: RangeInclusive<i16>,
+    hex: &str,
+    length: usize,
+    make: fn(i16) -> FetchRequest,
+) {
     for version in versions {
         let expected = bytes_of(hex);
         assert_eq!(expected.len(), length);

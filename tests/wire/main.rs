@@ -8,21 +8,21 @@
 
 mod altered;
 mod dispatch;
+mod fetch_requests;
+mod fetch_responses;
+mod fetch_sessions;
+mod fetch_vectors;
 mod fields;
 mod filled;
 mod groups;
+mod kafka_bytes;
 mod malformed;
 mod quorum;
 mod raft;
 mod replication;
-mod fetch_requests;
-mod fetch_responses;
 #[path = "../support/seed.rs"]
 mod seed;
-mod fetch_sessions;
 mod streams;
 mod tolerance;
 mod topics;
 mod transactions;
-mod fetch_vectors;
-mod kafka_bytes;

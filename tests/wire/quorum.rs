@@ -233,5 +233,8 @@ fn kafka_protocol_decodes_the_encoded_control_records() {
     assert_eq!(VoterSet::decode(&mut written.as_ref()), Ok(voters));
 
     let decoded_batch = MetadataBatches::new(&bytes).next().unwrap().unwrap();
-    assert_eq!((decoded_batch.base_offset, decoded_batch.last_offset, decoded_batch.epoch), (40, 42, 5));
+    assert_eq!(
+        (decoded_batch.base_offset, decoded_batch.last_offset, decoded_batch.epoch),
+        (40, 42, 5)
+    );
 }

@@ -168,7 +168,8 @@ fn fetch_handler(broker: &Broker) -> FetchHandler<'_> {
 
 fn produce_handler(broker: &Broker) -> ProduceHandler<'_> {
     let Broker { args, limits, replicas, coordinators, network, stats, .. } = broker;
-    let (decompression_permits, has_data_dir) = (&network.decompression_permits, args.data_dir.is_some());
+    let (decompression_permits, has_data_dir) =
+        (&network.decompression_permits, args.data_dir.is_some());
     ProduceHandler {
         replicas,
         coordinators,
@@ -220,7 +221,8 @@ async fn respond(
         }
         RequestKind::DescribeAcls(_) => acls::describe().into(),
         RequestKind::DescribeConfigs(request) => {
-            configs::describe::handle(cache, &publisher.defaults, args.is_clustered(), request).into()
+            configs::describe::handle(cache, &publisher.defaults, args.is_clustered(), request)
+                .into()
         }
         // Single node only: a broker in a cluster has already forwarded these requests to the
         // controller.

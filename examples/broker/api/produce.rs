@@ -9,7 +9,7 @@ use crate::api_error::ApiError;
 use crate::coordinator::Coordinators;
 use crate::internal::is_internal;
 use crate::net::server::Peer;
-use crate::partition::{Commit, Partition, Replicas, AppendResult};
+use crate::partition::{AppendResult, Commit, Partition, Replicas};
 use crate::records::Codec;
 use crate::stats::{Client, Stats};
 use crate::storage::Priority;
@@ -133,7 +133,8 @@ pub(super) async fn append(
         let admissions: Vec<_> = unverified.iter().map(|it| &it.admission).collect();
         let codes = handler.coordinators.admit(transactional_id, &admissions).await;
         let has_reencoded = unverified.iter().any(|it| it.batch.is_none());
-        let _permit = if has_reencoded { handler.decompression_permits.acquire().await.ok() } else { None };
+        let _permit =
+            if has_reencoded { handler.decompression_permits.acquire().await.ok() } else { None };
         block_if_large(cost, || {
             unverified.into_iter().zip(codes).for_each(|it| appender.finish(it.0, it.1));
         });

@@ -143,7 +143,14 @@ pub(crate) fn find(name: &str) -> Option<&'static Definition> {
 }
 
 pub(super) const fn new(name: &'static str, kind: Kind, default: &'static str) -> Definition {
-    Definition { name, kind, default, broker_synonym: None, default_synonym: None, documentation: "" }
+    Definition {
+        name,
+        kind,
+        default,
+        broker_synonym: None,
+        default_synonym: None,
+        documentation: "",
+    }
 }
 
 /// Defines a config whose default comes from a broker config.
@@ -163,7 +170,10 @@ impl Definition {
         definitions.get(definitions.binary_search_by_key(&name, |definition| definition.name).ok()?)
     }
 
-    pub(super) const fn with_default_synonym(self, default_synonym: Option<(&'static str, &'static str)>) -> Self {
+    pub(super) const fn with_default_synonym(
+        self,
+        default_synonym: Option<(&'static str, &'static str)>,
+    ) -> Self {
         Self { default_synonym, ..self }
     }
 

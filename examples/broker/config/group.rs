@@ -32,7 +32,9 @@ macro_rules! inherited {
 /// A config without a broker synonym.
 macro_rules! without_broker_synonym {
     ($name:expr, $kind:expr, $default:literal) => {
-        new($name, $kind, $default).with_default_synonym(Some(($name, $default))).documentation(NO_SHARE_GROUPS)
+        new($name, $kind, $default)
+            .with_default_synonym(Some(($name, $default)))
+            .documentation(NO_SHARE_GROUPS)
     };
 }
 

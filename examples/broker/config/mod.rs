@@ -113,7 +113,9 @@ impl Defaults {
             _ => None,
         });
         let static_value = static_value.map(|value| (value, Source::StaticBroker));
-        [dynamic(Source::DynamicBroker), dynamic(Source::DynamicDefault), static_value].into_iter().flatten()
+        [dynamic(Source::DynamicBroker), dynamic(Source::DynamicDefault), static_value]
+            .into_iter()
+            .flatten()
     }
 
     /// The static value of the config's broker synonym, if it is set.
@@ -282,7 +284,8 @@ impl Values<'_> {
     /// topic's `retention.bytes` is the minimum to retain: the log may exceed it by one segment.
     fn retention_bytes(&self, segment_bytes: u64) -> Option<usize> {
         let is_from_flag = |it: &Definition| {
-            self.defaults.value(it).1 == Source::StaticBroker && self.defaults.configured(it).is_none()
+            self.defaults.value(it).1 == Source::StaticBroker
+                && self.defaults.configured(it).is_none()
         };
         if !self.overrides.contains_key("retention.bytes")
             && find("retention.bytes").is_some_and(is_from_flag)

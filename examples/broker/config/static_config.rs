@@ -231,7 +231,10 @@ impl StaticConfig {
         self.read_into("replica.fetch.backoff.ms", &mut config.replica_fetch_backoff_ms);
         self.read_into("replica.fetch.max.bytes", &mut config.replica_fetch_max_bytes);
         self.read_into("replica.fetch.min.bytes", &mut config.replica_fetch_min_bytes);
-        self.read_into("replica.fetch.response.max.bytes", &mut config.replica_fetch_response_max_bytes);
+        self.read_into(
+            "replica.fetch.response.max.bytes",
+            &mut config.replica_fetch_response_max_bytes,
+        );
         self.read_into("replica.fetch.wait.max.ms", &mut config.replica_fetch_wait_max_ms);
         self.read_into("replica.lag.time.max.ms", &mut config.replica_lag_time_max_ms);
         if self.get::<String>("replica.selector.class").is_some() {

@@ -6,7 +6,7 @@ use super::{ConfigOverrides, Defaults, Source, TopicConfig, group, internal_topi
 use crate::args::Args;
 use crate::internal::{OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC};
 use crate::records::batch_fields;
-use crate::records::tests::{NOW, validate_and_append, header, one_record};
+use crate::records::tests::{NOW, header, one_record, validate_and_append};
 use crate::self_test::client;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::producer::{Compression, TimestampType};
@@ -204,7 +204,9 @@ fn internal_topics_are_compacted_regardless_of_broker_retention() {
 fn a_batch_is_limited_by_max_message_bytes() {
     let batch = batch(&[0; 100], 0);
     let size = batch.len();
-    let limit = |bytes: usize| validate_and_append(&[("max.message.bytes", &bytes.to_string())], batch.clone());
+    let limit = |bytes: usize| {
+        validate_and_append(&[("max.message.bytes", &bytes.to_string())], batch.clone())
+    };
     assert!(limit(size).is_ok());
     assert_eq!(limit(size - 1).unwrap_err(), ErrorCode::MessageTooLarge);
 }
@@ -268,7 +270,8 @@ fn records_get_the_compression_type_of_the_topic() {
         let stored = validate_and_append(&[("compression.type", name)], sent.clone()).unwrap();
         assert_eq!(header(&stored).compression, expected);
         // A topic with `compression.type=uncompressed` restores the original bytes.
-        let back = validate_and_append(&[("compression.type", "uncompressed")], stored.clone()).unwrap();
+        let back =
+            validate_and_append(&[("compression.type", "uncompressed")], stored.clone()).unwrap();
         assert_eq!(back, sent, "{name}");
         let kept = validate_and_append(&[("compression.type", "producer")], stored).unwrap();
         assert_eq!(header(&kept).compression, expected);

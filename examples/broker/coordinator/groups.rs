@@ -1,9 +1,9 @@
 //! A group coordinator: applying metadata updates, and executing outputs other than responses.
 
 use super::configs::bytes_per_coordinator;
-use super::runtime::{Coordinator, CoordinatorContext};
 use super::plugin::Plugin;
 use super::regexes;
+use super::runtime::{Coordinator, CoordinatorContext};
 use crate::config::{group, overrides_in};
 use crate::random::HostRandom;
 use crate::storage::Priority;
@@ -124,7 +124,10 @@ impl Coordinator for Groups {
         }
     }
 
-    fn execute(context: &Arc<CoordinatorContext<Self>>, outputs: Vec<GroupOutput>) -> Vec<GroupOutput> {
+    fn execute(
+        context: &Arc<CoordinatorContext<Self>>,
+        outputs: Vec<GroupOutput>,
+    ) -> Vec<GroupOutput> {
         let mut next = Vec::new();
         for output in outputs {
             let GroupOutput::ResolveRegexes { group_id, regexes, .. } = output else {

@@ -2,7 +2,7 @@
 
 use super::PendingReply;
 use super::groups::Groups;
-use super::runtime::{Coordinator as _, CoordinatorRuntime, CoordinatorContext};
+use super::runtime::{Coordinator as _, CoordinatorContext, CoordinatorRuntime};
 use super::transactions::Transactions;
 use crate::peers::{MarkerResult, MarkerSource, TransactionChannels};
 use crate::storage::Priority;
@@ -65,7 +65,8 @@ impl MarkerRouter {
                 }
                 Some(Some(_)) => {
                     let call = Call::write_marker(marker, partition.clone());
-                    match PendingReply::start(&self.groups, &topics, call, Priority::Cleanup).try_reply()
+                    match PendingReply::start(&self.groups, &topics, call, Priority::Cleanup)
+                        .try_reply()
                     {
                         Ok(reply) => results.push((mark, partition, reply.into())),
                         Err(pending) => waiting.push((mark, partition, pending)),
@@ -124,7 +125,10 @@ impl MarkerSource for CoordinatorRef {
     }
 }
 
-fn report(context: &CoordinatorContext<Transactions>, results: &[MarkerResult]) -> Vec<TransactionOutput> {
+fn report(
+    context: &CoordinatorContext<Transactions>,
+    results: &[MarkerResult],
+) -> Vec<TransactionOutput> {
     context.poll_after(Priority::Cleanup, |transactions| {
         transactions.with_env(|shard, env| {
             for transaction in results.chunk_by(|one, next| one.0 == next.0) {

@@ -16,11 +16,11 @@
 mod admission;
 mod configs;
 mod groups;
-mod runtime;
 mod markers;
 mod migration;
 mod plugin;
 mod regexes;
+mod runtime;
 mod transactions;
 
 use crate::args::Args;
@@ -32,7 +32,6 @@ use crate::storage::{Priority, Store};
 use crate::tasks::Spawner;
 use crate::topics::{MetadataCache, Topics};
 use groups::Groups;
-use runtime::CoordinatorRuntime;
 use kafka_coordination::group::GroupStats;
 use kafka_coordination::metadata::{ClusterImage, CoordinatorType, ImageChanges, ImageUpdate};
 use kafka_coordination::wire::dispatch::{AdmissionCall, Call, Exchange, Reply};
@@ -41,6 +40,7 @@ use markers::MarkerRouter;
 use plugin::Plugin;
 pub(crate) use plugin::Stall;
 pub(crate) use regexes::is_valid_regex;
+use runtime::CoordinatorRuntime;
 use std::error::Error;
 use std::io;
 use std::sync::Arc;
@@ -174,7 +174,8 @@ impl Coordinators {
     pub(crate) fn has_open_transaction(&self, topics: &Topics, transactional_id: &str) -> bool {
         let partitions = topics.coordinator_partition_count(CoordinatorType::Transaction);
         let context = self.transactions.get(partition_of(transactional_id, partitions));
-        context.is_ok_and(|context| context.inspect(|it| it.is_open(transactional_id)) == Some(true))
+        context
+            .is_ok_and(|context| context.inspect(|it| it.is_open(transactional_id)) == Some(true))
     }
 
     /// The number of transactional ids, and the number of ongoing or completing transactions.
@@ -221,10 +222,13 @@ impl Coordinators {
     fn start(&self, call: Call, priority: Priority) -> StartedCall {
         StartedCall::Local(match call {
             Call::Admission(call) => return StartedCall::Admission(call),
-            Call::Transaction(call) => {
-                self.transactions.start(call, priority).map_or_else(PendingReply::error, PendingReply::Shard)
+            Call::Transaction(call) => self
+                .transactions
+                .start(call, priority)
+                .map_or_else(PendingReply::error, PendingReply::Shard),
+            Call::NewProducerId => {
+                PendingReply::Ready(Reply::producer_id(self.producer_ids.next()))
             }
-            Call::NewProducerId => PendingReply::Ready(Reply::producer_id(self.producer_ids.next())),
             call => PendingReply::start(&self.groups, &self.cache.topics(), call, priority),
         })
     }
@@ -249,7 +253,12 @@ enum PendingReply {
 impl PendingReply {
     /// Starts a call to a group coordinator or to a partition. A transaction marker can go to
     /// either.
-    fn start(groups: &CoordinatorRuntime<Groups>, topics: &Topics, call: Call, priority: Priority) -> Self {
+    fn start(
+        groups: &CoordinatorRuntime<Groups>,
+        topics: &Topics,
+        call: Call,
+        priority: Priority,
+    ) -> Self {
         let started = match call {
             Call::Group(call) => groups.start(call, priority).map(Self::Shard),
             Call::Marker { marker, partition } => {

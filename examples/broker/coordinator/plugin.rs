@@ -157,7 +157,8 @@ impl Plugin {
         let state = &mut *lock(&self.state);
         let previous = state.groups.get(group_id);
         let file = previous.map_or(state.next_file, |previous| previous.file);
-        let stored = StoredDescription { file, epoch: epoch.get(), description: description.to_bytes() };
+        let stored =
+            StoredDescription { file, epoch: epoch.get(), description: description.to_bytes() };
         let others = state.bytes - previous.map_or(0, |previous| previous.size(group_id));
         if stored.size(group_id) > MAX_BYTES {
             return Ending::Refused(Some("The topology description is larger than 1 MiB.".into()));

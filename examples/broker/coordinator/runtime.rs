@@ -71,7 +71,10 @@ pub(super) trait Coordinator: Debug + Send + Sized + 'static {
     /// Executes the outputs that are not responses, without the lock.
     /// [Reports](CoordinatorContext::poll_after) their results to the shard, and returns the new
     /// outputs that this produces.
-    fn execute(context: &Arc<CoordinatorContext<Self>>, outputs: Vec<Output<Self>>) -> Vec<Output<Self>>;
+    fn execute(
+        context: &Arc<CoordinatorContext<Self>>,
+        outputs: Vec<Output<Self>>,
+    ) -> Vec<Output<Self>>;
 }
 
 /// All group coordinators, or all transaction coordinators, of this broker.
@@ -159,7 +162,10 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
 
     /// Loads the coordinators on this thread, before their tasks run.
     pub(super) fn load_all(&self) -> io::Result<()> {
-        self.all().iter().filter(|context| context.needs_load()).try_for_each(CoordinatorContext::load)
+        self.all()
+            .iter()
+            .filter(|context| context.needs_load())
+            .try_for_each(CoordinatorContext::load)
     }
 
     /// All coordinators, including those that are loading.
@@ -225,7 +231,9 @@ impl<C: Coordinator> CoordinatorContext<C> {
             }
         }
         // This task may have consumed a notification meant for the partition's next coordinator.
-        if let Some(successor) = self.runtime.upgrade().and_then(|runtime| runtime.get(self.index).ok()) {
+        if let Some(successor) =
+            self.runtime.upgrade().and_then(|runtime| runtime.get(self.index).ok())
+        {
             successor.update(Priority::Cleanup, |_| {});
         }
     }

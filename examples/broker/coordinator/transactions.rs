@@ -1,8 +1,8 @@
 //! A transaction coordinator: its producer ids, and the outputs that are not responses.
 
 use super::configs::bytes_per_coordinator;
-use super::runtime::{Coordinator, CoordinatorContext};
 use super::markers::MarkerRouter;
+use super::runtime::{Coordinator, CoordinatorContext};
 use crate::producer_ids::ProducerIds;
 use crate::random::HostRandom;
 use kafka_coordination::broker::TransactionShard;

@@ -15,10 +15,10 @@
 //! unsent response would have reported.
 
 mod fault;
+mod purgatory;
 mod read;
 mod respond;
 mod sessions;
-mod purgatory;
 
 pub(crate) use fault::SessionFaults;
 pub(crate) use sessions::Sessions;
@@ -36,12 +36,12 @@ use kafka_coordination::fetch::{ContextKind, FetchCache, FetchContext};
 use kafka_coordination::wire::fetch::{FetchSender, with_request};
 use kafka_coordination::{ErrorCode, TopicName};
 use kafka_protocol::messages::{FetchRequest, FetchResponse};
+use purgatory::DelayedFetch;
 use read::{PartitionToRead, ReadPass, Reader};
 use std::hash::BuildHasher;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
-use purgatory::DelayedFetch;
 
 /// The estimated cost of processing a partition, as an equivalent number of record bytes.
 const PARTITION_COST: usize = 200;
@@ -168,8 +168,8 @@ impl FetchHandler<'_> {
             // partition that was deleted during the wait does.
             let is_interrupted = waiter.as_ref().is_some_and(DelayedFetch::is_closed)
                 || *missing.get_or_insert(pass.missing) < pass.missing;
-            let should_respond =
-                context.kind() == ContextKind::Error || pass.should_respond(context.partition_count());
+            let should_respond = context.kind() == ContextKind::Error
+                || pass.should_respond(context.partition_count());
             must_respond |= should_respond || is_interrupted || Instant::now() >= deadline;
             if must_respond {
                 let (bytes, responses) = (pass.memory(), &self.network.responses);

@@ -132,7 +132,9 @@ impl DelayedFetch<'_> {
 
 impl Drop for DelayedFetch<'_> {
     fn drop(&mut self) {
-        self.purgatory.partition_watchers.fetch_sub(usize::from(!self.is_incremental), Ordering::SeqCst);
+        self.purgatory
+            .partition_watchers
+            .fetch_sub(usize::from(!self.is_incremental), Ordering::SeqCst);
         let by_key = &mut lock(&self.purgatory.waiters).by_key;
         for key in &self.keys {
             if let Some(at_key) = by_key.get_mut(key) {

@@ -44,7 +44,8 @@ impl FetchHandler<'_> {
         }
         let mut response = ResponseBuilder::of(version, &finished);
         let (mut records, mut leaders) = (Vec::new(), BTreeSet::new());
-        for (_, found) in pass.reads.iter().zip(pass.results).filter(|(read, _)| read.is_included()) {
+        for (_, found) in pass.reads.iter().zip(pass.results).filter(|(read, _)| read.is_included())
+        {
             let ReadResult { topic_id, topic, partition, result } = found;
             let name = topic.as_deref().unwrap_or_default();
             response.push(topic_id, name, partition_data(partition, &result));

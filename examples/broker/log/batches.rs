@@ -129,7 +129,8 @@ impl Batches {
 
     /// Updates the memory accounting, which includes deleted batches in the first piece.
     fn update_usage(&mut self) {
-        let bytes = self.end_position - self.pieces.front().map_or(self.end_position, |piece| piece.position);
+        let bytes = self.end_position
+            - self.pieces.front().map_or(self.end_position, |piece| piece.position);
         let pieces =
             self.pieces.capacity() * size_of::<Piece>() + self.pieces.len() * PIECE_OVERHEAD;
         self.memory.set(bytes + pieces + self.index.capacity() * size_of::<Entry>());
@@ -138,7 +139,8 @@ impl Batches {
     /// Concatenates the single-batch pieces at the end into one piece, if there are at least two.
     pub(super) fn concatenate_tail(&mut self) {
         // The pieces to merge are the last few, so a scan touches less memory than a search.
-        let last_concatenated = self.pieces.iter().rposition(|piece| piece.position < self.concatenated_until);
+        let last_concatenated =
+            self.pieces.iter().rposition(|piece| piece.position < self.concatenated_until);
         let first = last_concatenated.map_or(0, |last| last + 1);
         self.concatenated_until = self.end_position;
         if self.pieces.len() - first < 2 {
@@ -148,7 +150,11 @@ impl Batches {
         let bytes: Vec<_> = single_batches.iter().map(|piece| &*piece.bytes).collect();
         self.pieces.push_back(Piece {
             position: single_batches.first().map_or(0, |piece| piece.position),
-            max_timestamp: single_batches.iter().map(|piece| piece.max_timestamp).max().unwrap_or(i64::MIN),
+            max_timestamp: single_batches
+                .iter()
+                .map(|piece| piece.max_timestamp)
+                .max()
+                .unwrap_or(i64::MIN),
             bytes: bytes.concat().into(),
         });
     }
@@ -161,7 +167,9 @@ impl Batches {
         new.advance_start_offset(self.start);
         let entries = self.index_of(offsets.start)..self.index_of(offsets.end);
         let until = self.position(entries.end);
-        let piece_at = |position: usize| self.pieces.partition_point(|it| it.position + it.bytes.len() <= position);
+        let piece_at = |position: usize| {
+            self.pieces.partition_point(|it| it.position + it.bytes.len() <= position)
+        };
         let pieces = piece_at(self.position(entries.start))..piece_at(until);
         let from = self.pieces.get(pieces.start).map_or(until, |piece| piece.position);
         let new_from = new.pieces.front().map_or(new.end_position, |piece| piece.position);
@@ -169,20 +177,29 @@ impl Batches {
         let shifted = |position: usize| position - until + placed(new.end_position);
 
         let mut index = Vec::from(mem::take(&mut self.index));
-        index.iter_mut().skip(entries.end).for_each(|entry| entry.position = shifted(entry.position));
-        index.splice(entries, new.index.iter().map(|it| Entry { position: placed(it.position), ..*it }));
+        index
+            .iter_mut()
+            .skip(entries.end)
+            .for_each(|entry| entry.position = shifted(entry.position));
+        index.splice(
+            entries,
+            new.index.iter().map(|it| Entry { position: placed(it.position), ..*it }),
+        );
         let mut all = Vec::from(mem::take(&mut self.pieces));
         all.iter_mut().skip(pieces.end).for_each(|piece| piece.position = shifted(piece.position));
-        let moved = |it: &Piece| Piece { position: placed(it.position), bytes: it.bytes.clone(), ..*it };
+        let moved =
+            |it: &Piece| Piece { position: placed(it.position), bytes: it.bytes.clone(), ..*it };
         all.splice(pieces, new.pieces.iter().map(moved));
         (self.index, self.pieces) = (index.into(), all.into());
-        (self.end_position, self.concatenated_until) = (shifted(self.end_position), shifted(self.concatenated_until));
+        (self.end_position, self.concatenated_until) =
+            (shifted(self.end_position), shifted(self.concatenated_until));
         self.shrink();
     }
 
     /// The lowest start offset that retains at most `max_bytes`. The last batch is always retained.
     pub(super) fn start_for_size(&self, max_bytes: usize) -> i64 {
-        let too_early = self.index.partition_point(|batch| self.end_position - batch.position > max_bytes);
+        let too_early =
+            self.index.partition_point(|batch| self.end_position - batch.position > max_bytes);
         let dropped = too_early.min(self.len().saturating_sub(1));
         dropped.checked_sub(1).map_or(self.start, |last| self.end_of(last))
     }
@@ -204,10 +221,12 @@ impl Batches {
         (self.end, self.end_position) = (end, self.position(kept));
         self.concatenated_until = self.concatenated_until.min(self.end_position);
         self.index.truncate(kept);
-        self.pieces.truncate(self.pieces.partition_point(|piece| piece.position < self.end_position));
+        self.pieces
+            .truncate(self.pieces.partition_point(|piece| piece.position < self.end_position));
         if let Some(mut last) = self.pieces.pop_back() {
             if last.position + last.bytes.len() > self.end_position {
-                last.bytes = Bytes::copy_from_slice(&last.bytes.slice(..self.end_position - last.position));
+                last.bytes =
+                    Bytes::copy_from_slice(&last.bytes.slice(..self.end_position - last.position));
                 last.max_timestamp = self.max_timestamp_of(self.indexes(&last));
             }
             self.pieces.push_back(last);
@@ -223,7 +242,11 @@ impl Batches {
         self.start = start;
         self.index.drain(..self.index_of(start));
         let position = self.position(0);
-        while self.pieces.front().is_some_and(|piece| piece.position + piece.bytes.len() <= position) {
+        while self
+            .pieces
+            .front()
+            .is_some_and(|piece| piece.position + piece.bytes.len() <= position)
+        {
             self.pieces.pop_front();
         }
         if let Some(first) = self.pieces.front_mut() {
@@ -271,7 +294,10 @@ impl Batches {
             if part.len() < piece.bytes.len() / 2 { Bytes::copy_from_slice(&part) } else { part }
         };
         Slice {
-            pieces: self.pieces(self.position(first), self.position(last)).map(copy_if_small).collect(),
+            pieces: self
+                .pieces(self.position(first), self.position(last))
+                .map(copy_if_small)
+                .collect(),
             size: self.position(last) - self.position(first),
             end: if last > first { self.end_of(last - 1) } else { offset },
         }

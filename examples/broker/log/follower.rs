@@ -62,7 +62,11 @@ impl<'a> Storage<'a> {
     /// Returns the counts of loaded snapshots and replayed batches.
     pub(super) fn recovered(&self) -> RecoveryStats {
         let snapshots_loaded = usize::from(self.loaded.is_some());
-        RecoveryStats { batches_replayed: self.batches_replayed, snapshots_loaded, truncated_bytes: 0 }
+        RecoveryStats {
+            batches_replayed: self.batches_replayed,
+            snapshots_loaded,
+            truncated_bytes: 0,
+        }
     }
 }
 
@@ -142,7 +146,8 @@ impl LocalLog {
         }
         self.batches.truncate(end);
         self.segments.set_active_bytes(len);
-        (self.first_dirty_offset, self.is_truncating) = (self.first_dirty_offset.min(segment), false);
+        (self.first_dirty_offset, self.is_truncating) =
+            (self.first_dirty_offset.min(segment), false);
         self.epochs.trim(self.start(), end);
         // On failure the checkpoint is written before the next batch.
         let _ = self.write_epochs(Priority::Cleanup);

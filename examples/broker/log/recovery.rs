@@ -12,7 +12,7 @@
 //! empty or zeroed files before it reads them.
 
 use super::epochs::EpochCheckpoint;
-use super::files::{Files, FileListing, INDEX, LOG};
+use super::files::{FileListing, Files, INDEX, LOG};
 use super::follower::Storage;
 use super::{LocalLog, Log, LogContext, index};
 use crate::records::batch_fields;
@@ -177,7 +177,8 @@ impl VerifiedLog {
                 replayed.map_err(|error| damaged_at(position, end, error))?;
                 transactions.advance_high_watermark(transactions.end_offset());
             }
-            if !local.resources.is_replicated && header.partition_leader_epoch != SINGLE_NODE_EPOCH {
+            if !local.resources.is_replicated && header.partition_leader_epoch != SINGLE_NODE_EPOCH
+            {
                 first_other_epoch.get_or_insert(position);
                 header.partition_leader_epoch = SINGLE_NODE_EPOCH;
                 batch_fields::LEADER_EPOCH.set(&mut bytes, SINGLE_NODE_EPOCH.to_be_bytes());
@@ -185,7 +186,8 @@ impl VerifiedLog {
             local.epochs.recover(&header);
             local.segments.record_append(bytes.len(), modified);
             local.batches.push(bytes.into_boxed_slice().into(), &header);
-            let retained = local.config.retention_bytes.map(|max| local.batches.start_for_size(max));
+            let retained =
+                local.config.retention_bytes.map(|max| local.batches.start_for_size(max));
             let start = self.start.max(retained.unwrap_or(0).min(self.high_watermark));
             local.batches.advance_start_offset(start.min(local.end()));
         }
@@ -286,7 +288,8 @@ impl VerifiedLog {
         let ends = local.segments.bases().iter().skip(1).copied().chain([i64::MAX]);
         let mut aborted = self.aborted.as_slice();
         for (&base, end) in local.segments.bases().iter().zip(ends) {
-            let (entries, later) = aborted.split_at(aborted.partition_point(|it| it.last_offset < end));
+            let (entries, later) =
+                aborted.split_at(aborted.partition_point(|it| it.last_offset < end));
             aborted = later;
             let (path, expected) = (self.files.path(base, INDEX), index::encode(entries));
             let found = disk::read(&path)?.unwrap_or_default();

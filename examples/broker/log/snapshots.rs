@@ -94,7 +94,9 @@ impl LocalLog {
                     WINDOW
                 });
             }
-            if let Some(left) = batches_missing.get_mut(&header.producer_id).filter(|left| **left > 0) {
+            if let Some(left) =
+                batches_missing.get_mut(&header.producer_id).filter(|left| **left > 0)
+            {
                 *left -= 1;
                 incomplete_windows -= usize::from(*left == 0);
                 start = start.min(base);

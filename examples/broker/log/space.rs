@@ -128,7 +128,8 @@ impl Log {
         let (local, producers) = (&mut self.local, self.state.producers());
         let is_full = local.resources.producers.available() == 0;
         let kept = u32::try_from(producers.producer_count().max(MIN_PRODUCERS));
-        let max = kept.ok().filter(|_| is_full).unwrap_or(u32::MAX).min(local.resources.producers_max);
+        let max =
+            kept.ok().filter(|_| is_full).unwrap_or(u32::MAX).min(local.resources.producers_max);
         if max != local.usage.producers_max
             && let Ok(config) = producers.config().clone().with_producers_max(max)
         {

@@ -198,7 +198,8 @@ impl Member<'_> {
                         info!("waiting until the session of the last broker with id {id} expires");
                     }
                     // An error from the controller is more informative than a timeout, so keep it.
-                    let controller_error = result.err().filter(|it| *it != ErrorCode::RequestTimedOut);
+                    let controller_error =
+                        result.err().filter(|it| *it != ErrorCode::RequestTimedOut);
                     failure = controller_error.or(failure);
                     self.input(|it, now| it.handle_registration_response(request, result, now));
                 }

@@ -58,7 +58,9 @@ impl Publisher {
         let steps = self.replicas.update(|replication, now| replication.apply(update, now));
         let high_watermarks = self.logs.high_watermarks()?;
         let mut verified = Vec::new();
-        for (ReplicaChange { id, topic, .. }, config) in self.replicas_to_open(update.image(), &steps) {
+        for (ReplicaChange { id, topic, .. }, config) in
+            self.replicas_to_open(update.image(), &steps)
+        {
             let log = self.logs.verify(*id, topic, &config.log, &high_watermarks, is_unclean)?;
             verified.push((*id, log));
         }
@@ -77,7 +79,9 @@ impl Publisher {
     pub(crate) fn apply(&self, update: &ImageUpdate) {
         let steps = self.replicas.update(|replication, now| replication.apply(update, now));
         let (before, mut replicas) = (self.cache.topics(), ReplicaChanges::new());
-        for (ReplicaChange { id, topic, .. }, config) in self.replicas_to_open(update.image(), &steps) {
+        for (ReplicaChange { id, topic, .. }, config) in
+            self.replicas_to_open(update.image(), &steps)
+        {
             // A replica whose storage has failed is reopened from its files.
             if let Some(failed) = before.partition_by_id(*id) {
                 failed.remove(RemovalReason::StorageFailure);
@@ -118,8 +122,10 @@ impl Publisher {
     pub(super) fn has_capacity(&self, topics: &Topics, name: &str, additional: usize) -> bool {
         let records = &self.logs.clients.records;
         let excess = (topics.memory + additional).saturating_sub(self.topic_bytes_max);
-        let is_within_limit = excess <= records.max() / 2 && excess.min(additional) <= records.available();
-        let is_needed = is_internal(name) && topics.by_name(name).is_none() && additional < MAX_INTERNAL;
+        let is_within_limit =
+            excess <= records.max() / 2 && excess.min(additional) <= records.available();
+        let is_needed =
+            is_internal(name) && topics.by_name(name).is_none() && additional < MAX_INTERNAL;
         is_within_limit || additional == 0 || is_needed
     }
 
@@ -258,7 +264,10 @@ impl Publisher {
 
     fn topic_config(&self, image: &ClusterImage, topic: &str) -> Arc<TopicConfig> {
         let overrides = overrides_in(image, ConfigResourceType::TOPIC, topic);
-        Arc::new(TopicConfig::restore(&self.defaults.with_dynamic_configs(image, self.cache.node.id), overrides))
+        Arc::new(TopicConfig::restore(
+            &self.defaults.with_dynamic_configs(image, self.cache.node.id),
+            overrides,
+        ))
     }
 
     fn rename_stray_logs(&self, image: &ClusterImage) {

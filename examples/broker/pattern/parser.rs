@@ -154,8 +154,9 @@ impl<'a> Parser<'a> {
         } else if self.eat(r"\Q") {
             let quoted = self.until(r"\E").unwrap_or_else(|| std::mem::take(&mut self.rest));
             for literal in quoted.chars().map(u32::from) {
-                parts
-                    .push(Hir::class(Class::Unicode(self.finish_class(range(literal, literal), false)?)));
+                parts.push(Hir::class(Class::Unicode(
+                    self.finish_class(range(literal, literal), false)?,
+                )));
             }
         } else {
             parts.push(Hir::class(Class::Unicode(self.class()?)));

@@ -183,7 +183,10 @@ fn the_log_append_time_flag_is_cleared_on_a_create_time_topic() {
     let mut sent = batch(Compression::None, 2, &two_records());
     batch_fields::set_attributes(&mut sent, batch_fields::APPEND_TIME, batch_fields::APPEND_TIME);
     batch_fields::set_length_and_crc(&mut sent);
-    assert_eq!(header(&validate_and_append(&[], &sent).unwrap()).timestamp_type, TimestampType::CreateTime);
+    assert_eq!(
+        header(&validate_and_append(&[], &sent).unwrap()).timestamp_type,
+        TimestampType::CreateTime
+    );
     let result = validate_and_append(&[("message.timestamp.type", "LogAppendTime")], sent);
     assert_eq!(result.map(drop), Err(ErrorCode::InvalidTimestamp));
 }
@@ -216,7 +219,10 @@ fn a_batch_is_decompressed_as_a_stream() {
 
 #[test]
 fn batches_over_the_memory_limit_are_rejected() {
-    assert!(validate_and_append(&[], zeros(27, 2, MIB)).is_ok(), "a window that is declared and not used");
+    assert!(
+        validate_and_append(&[], zeros(27, 2, MIB)).is_ok(),
+        "a window that is declared and not used"
+    );
     let block = snap::raw::Encoder::new().compress_vec(&vec![0; 5 * MIB]).unwrap();
     let recompressing = [("compression.type", "uncompressed"), ("max.message.bytes", "2000000000")];
     for (configs, sent) in [
@@ -226,7 +232,10 @@ fn batches_over_the_memory_limit_are_rejected() {
         (&recompressing, zeros(20, 1, 70 * MIB)),
     ] {
         let used = measure(|| {
-            assert_eq!(validate_and_append(configs, &sent).map(drop), Err(ErrorCode::MessageTooLarge));
+            assert_eq!(
+                validate_and_append(configs, &sent).map(drop),
+                Err(ErrorCode::MessageTooLarge)
+            );
         });
         assert!(used.bytes_max < 15 * MIB as u64, "{} bytes", used.bytes_max);
     }

@@ -75,7 +75,11 @@ async fn lifecycle(
     );
     client.produce(topic, 3, batch(&[1], 1)?).await?;
     let response = fetcher.fetch(&[]).await?;
-    checks.equal(response.indexes(), NO_PARTITIONS.into(), format_args!("{label}: and not served any more"));
+    checks.equal(
+        response.indexes(),
+        NO_PARTITIONS.into(),
+        format_args!("{label}: and not served any more"),
+    );
     let response = fetcher.fetch(&[(topic, 3, 1)]).await?;
     checks.equal(
         response.indexes(),
@@ -185,7 +189,8 @@ async fn metadata(
         (unknown, -1, 0, false),
         (unknown, 0, 0, true),
     ] {
-        let response = fetcher.fetch_with_metadata(FetchMetadata { session_id, epoch }, &wanted, &[]).await?;
+        let response =
+            fetcher.fetch_with_metadata(FetchMetadata { session_id, epoch }, &wanted, &[]).await?;
         let response = (response.error, response.session_id > 0, response.with_records().len());
         let expected = (error, opens, usize::from(error == 0));
         let session =
@@ -196,7 +201,8 @@ async fn metadata(
     let replaced = FetchMetadata { session_id: first, epoch: 0 };
     let second = fetcher.fetch_with_metadata(replaced, &wanted, &[]).await?.session_id;
     checks.that(second > 0 && second != first, format_args!("{label}: (id, 0) replaces a session"));
-    let response = fetcher.fetch_with_metadata(FetchMetadata::new_incremental(first), &[], &[]).await?;
+    let response =
+        fetcher.fetch_with_metadata(FetchMetadata::new_incremental(first), &[], &[]).await?;
     checks.equal(response.error, 70, format_args!("{label}: the replaced one is gone"));
     let before = test_broker.broker.state_stats().sessions;
     let close = FetchMetadata { session_id: second, epoch: -1 };
@@ -205,7 +211,8 @@ async fn metadata(
         && response.session_id == 0
         && test_broker.broker.state_stats().sessions == before - 1;
     checks.that(ok, format_args!("{label}: (id, -1) closes a session"));
-    let response = fetcher.fetch_with_metadata(FetchMetadata::new_incremental(second), &[], &[]).await?;
+    let response =
+        fetcher.fetch_with_metadata(FetchMetadata::new_incremental(second), &[], &[]).await?;
     checks.equal(response.error, 70, format_args!("{label}: the closed one is gone"));
     Ok(())
 }

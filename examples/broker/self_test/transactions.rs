@@ -133,7 +133,8 @@ async fn commit_completes_delayed_fetch(
     test_broker: &TestBroker,
     topic: &TestTopic,
 ) -> Result<(), Failure> {
-    let mut producer = TransactionalProducer::init(test_broker.address, "waking", MINUTE_MS).await?;
+    let mut producer =
+        TransactionalProducer::init(test_broker.address, "waking", MINUTE_MS).await?;
     let mut fetcher = Fetcher::connect(test_broker.address, BY_ID).await?;
     fetcher.isolation_level = 1;
     fetcher.fetch(&[(topic, 0, 0)]).await?;
@@ -179,8 +180,10 @@ async fn invalid_requests(
     test_broker: &TestBroker,
     topic: &TestTopic,
 ) -> Result<(), Failure> {
-    let mut producer = TransactionalProducer::init(test_broker.address, "producer", MINUTE_MS).await?;
-    let mut other = TransactionalProducer::init(test_broker.address, "other-producer", MINUTE_MS).await?;
+    let mut producer =
+        TransactionalProducer::init(test_broker.address, "producer", MINUTE_MS).await?;
+    let mut other =
+        TransactionalProducer::init(test_broker.address, "other-producer", MINUTE_MS).await?;
     producer.write(topic, 0).await?;
     other.id = producer.id;
     checks.equal(
@@ -197,7 +200,8 @@ async fn invalid_requests(
         INVALID_PRODUCER_ID_MAPPING,
         "nor is a higher epoch invented",
     );
-    let mut unknown = TransactionalProducer::init(test_broker.address, "soon-unknown", MINUTE_MS).await?;
+    let mut unknown =
+        TransactionalProducer::init(test_broker.address, "soon-unknown", MINUTE_MS).await?;
     unknown.rename("unknown-id");
     checks.equal(
         unknown.end(true).await?,

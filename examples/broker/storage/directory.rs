@@ -67,7 +67,11 @@ impl DataDir {
 
     /// Finds a partition directory of `topic` that has a segment, and whose partition index is at
     /// least `first`.
-    pub(super) fn find_log_from(&self, topic: TopicId, first: usize) -> io::Result<Option<PathBuf>> {
+    pub(super) fn find_log_from(
+        &self,
+        topic: TopicId,
+        first: usize,
+    ) -> io::Result<Option<PathBuf>> {
         let names = disk::names(&self.topic(topic))?;
         for partition in
             names.iter().filter_map(|name| name.parse().ok()).filter(|it: &usize| *it >= first)

@@ -86,7 +86,8 @@ fn line(record: &Value) -> String {
 
 fn parse(line: &[u8]) -> Option<Value> {
     let (checksum, record) = str::from_utf8(line.trim_ascii()).ok()?.split_once(' ')?;
-    let checksum_matches = u32::from_str_radix(checksum, 16).ok()? == crc32c::crc32c(record.as_bytes());
+    let checksum_matches =
+        u32::from_str_radix(checksum, 16).ok()? == crc32c::crc32c(record.as_bytes());
     serde_json::from_str(record).ok().filter(|_| checksum_matches)
 }
 

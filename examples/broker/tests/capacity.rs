@@ -73,11 +73,16 @@ async fn sessions(
     let before = test_broker.broker.state_stats().sessions;
     let mut fetcher = Fetcher::connect(test_broker.address, BY_ID).await?;
     for _ in 0..SESSIONS {
-        let response = fetcher.fetch_with_metadata(FetchMetadata::INITIAL, &[(&topic, 0, 0)], &[]).await?;
+        let response =
+            fetcher.fetch_with_metadata(FetchMetadata::INITIAL, &[(&topic, 0, 0)], &[]).await?;
         checks.equal(response.errors(), vec![(0, 0)], "a fetch is served, with a session or not");
     }
     let sessions = (before, test_broker.broker.state_stats().sessions);
-    checks.equal(sessions, (1, u64::from(SESSIONS / 2)), "one client program gets at most half the sessions");
+    checks.equal(
+        sessions,
+        (1, u64::from(SESSIONS / 2)),
+        "one client program gets at most half the sessions",
+    );
     Ok(())
 }
 

@@ -219,10 +219,20 @@ async fn rejected_changes(checks: &mut Checks, client: &mut Client) -> Result<()
     let valid = ("retention.ms", SET, Some("1"));
     for (what, resource, changes, expected) in [
         ("an unknown topic", (TOPIC, "no-such"), vec![valid], UNKNOWN_TOPIC),
-        ("an out-of-range value", (TOPIC, "steady"), vec![valid, ("segment.ms", SET, Some("0"))], INVALID_CONFIG),
+        (
+            "an out-of-range value",
+            (TOPIC, "steady"),
+            vec![valid, ("segment.ms", SET, Some("0"))],
+            INVALID_CONFIG,
+        ),
         ("a null value", (TOPIC, "steady"), vec![("retention.ms", SET, None)], INVALID_REQUEST),
         ("a config named twice", (TOPIC, "steady"), vec![valid, valid], INVALID_REQUEST),
-        ("APPEND to a non-list config", (TOPIC, "steady"), vec![("retention.ms", APPEND, Some("1"))], 40),
+        (
+            "APPEND to a non-list config",
+            (TOPIC, "steady"),
+            vec![("retention.ms", APPEND, Some("1"))],
+            40,
+        ),
         ("a broker resource", (BROKER, "1"), vec![valid], INVALID_REQUEST),
     ] {
         let error = alter(client, 1, resource, &changes, false).await?;

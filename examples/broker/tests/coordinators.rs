@@ -77,7 +77,8 @@ async fn a_resigning_coordinator_fails_pending_requests_and_reloads_on_election(
     broker.source.local().unwrap().create_topic(OFFSETS_TOPIC, 3).unwrap();
     let mut client = Client::connect(test_broker.address).await.unwrap();
     let topic = client.create("input", 1).await.unwrap();
-    let mut producer = TransactionalProducer::init(test_broker.address, "t", 600_000).await.unwrap();
+    let mut producer =
+        TransactionalProducer::init(test_broker.address, "t", 600_000).await.unwrap();
     for group in IDS {
         assert_eq!(producer.commit_offset(group, &topic, 7).await.unwrap(), 0);
     }
@@ -113,7 +114,8 @@ async fn a_resigning_coordinator_fails_pending_requests_and_reloads_on_election(
 #[tokio::test]
 async fn the_partitions_of_one_produce_request_are_added_in_one_write() {
     let (test_broker, _server) = TestBroker::start(Args::default()).await.unwrap();
-    let mut producer = TransactionalProducer::init(test_broker.address, "t", 600_000).await.unwrap();
+    let mut producer =
+        TransactionalProducer::init(test_broker.address, "t", 600_000).await.unwrap();
     let topic = producer.client.create("output", 3).await.unwrap();
     let writer =
         BatchProducer { id: producer.id, epoch: producer.epoch, sequence: 0, transactional: true };

@@ -44,7 +44,11 @@ pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
     for topic in &mut twice.topics {
         topic.partition_indexes = vec![0, 0, 9];
     }
-    checks.equal(write(&mut client, twice).await?, vec![0, 3], "a duplicate partition gets one result");
+    checks.equal(
+        write(&mut client, twice).await?,
+        vec![0, 3],
+        "a duplicate partition gets one result",
+    );
     Ok(())
 }
 

@@ -1,10 +1,9 @@
 //! End-to-end tests of brokers over TCP, with the client of the [self-test](crate::self_test).
 
+mod capacity;
 mod configs;
 mod coordinators;
 pub(crate) mod crash;
-mod transaction_v2;
-mod capacity;
 mod groups;
 mod malformed;
 mod malformed_configs;
@@ -12,12 +11,13 @@ mod malformed_transactions;
 mod markers;
 mod parity;
 mod replication;
+mod resource_exhaustion;
 mod resource_limits;
 mod restart;
 mod retention;
-mod resource_exhaustion;
 mod small_limits;
 mod topics;
+mod transaction_v2;
 mod versions;
 
 use crate::args::Args;

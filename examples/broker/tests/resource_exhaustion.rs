@@ -87,7 +87,8 @@ async fn write_while_failing(successes: usize, failures: usize) {
     let topic = client.create("t", 1).await.unwrap();
     assert!(commit(&mut client, "g", &topic, 1, 10).await);
     assert!(commit(&mut client, "keep", &topic, 1, 7).await);
-    let mut producer = TransactionalProducer::init(test_broker.address, "id", 60_000).await.unwrap();
+    let mut producer =
+        TransactionalProducer::init(test_broker.address, "id", 60_000).await.unwrap();
     producer.write(&topic, 0).await.unwrap();
     assert_eq!(producer.commit_offset("g", &topic, 50).await.unwrap(), 0);
 
@@ -113,7 +114,8 @@ async fn write_while_failing(successes: usize, failures: usize) {
     }
     assert_eq!(plain, usize::from(is_produced), "{what}");
     if is_aborted {
-        let (_, _, aborted) = visible(&fetch_committed(&test_broker, &topic).await.unwrap()).unwrap();
+        let (_, _, aborted) =
+            visible(&fetch_committed(&test_broker, &topic).await.unwrap()).unwrap();
         assert_eq!(aborted, Some(vec![(producer.id, 0)]), "{what}");
     }
 }
@@ -169,7 +171,8 @@ async fn a_full_disk_allows_deleting_records_everywhere_and_then_ending_a_transa
         assert_eq!(client.produce(&topic, partition, records).await.unwrap().0, 0);
     }
     let open = client.create("open", 1).await.unwrap();
-    let mut producer = TransactionalProducer::init(test_broker.address, "id", 60_000).await.unwrap();
+    let mut producer =
+        TransactionalProducer::init(test_broker.address, "id", 60_000).await.unwrap();
     assert_eq!(producer.write(&open, 0).await.unwrap().0, 0);
     fill_disk(&mut client, &directory).await;
 
@@ -215,7 +218,8 @@ async fn a_full_disk_allows_compaction() {
 async fn a_broker_at_its_group_memory_limit_keeps_serving_and_recovers() {
     let (test_broker, mut client) = start(small()).await;
     let topic = client.create("t", 10).await.unwrap();
-    let mut producer = TransactionalProducer::init(test_broker.address, "id", 60_000).await.unwrap();
+    let mut producer =
+        TransactionalProducer::init(test_broker.address, "id", 60_000).await.unwrap();
     producer.write(&topic, 0).await.unwrap();
     let mut groups = 0;
     while commit(&mut client, &groups.to_string(), &topic, 10, 1).await {
@@ -311,7 +315,8 @@ async fn compressed_batches_in_the_offsets_topic_are_loaded() {
 async fn a_transaction_that_adds_many_partitions_one_by_one_commits() {
     let (test_broker, mut client) = start(small()).await;
     let topic = client.create("t", 1_500).await.unwrap();
-    let mut producer = TransactionalProducer::init(test_broker.address, "id", 600_000).await.unwrap();
+    let mut producer =
+        TransactionalProducer::init(test_broker.address, "id", 600_000).await.unwrap();
     for partition in 0..1_500 {
         assert_eq!(producer.add(&topic, partition).await.unwrap(), 0, "partition {partition}");
     }

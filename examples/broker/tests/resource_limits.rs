@@ -91,7 +91,8 @@ async fn large_requests(checks: &mut Checks, client: &mut Client) -> Result<(), 
     for data in &mut request.topic_data {
         data.name = StrBytes::default().into();
         data.topic_id = topic.id.into();
-        let invalid_partition = PartitionProduceData::default().with_records(Some(invalid_records.clone().into()));
+        let invalid_partition =
+            PartitionProduceData::default().with_records(Some(invalid_records.clone().into()));
         data.partition_data.insert(0, invalid_partition.with_index(1));
     }
     let mut last = Vec::new();

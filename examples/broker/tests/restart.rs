@@ -161,7 +161,11 @@ async fn transactions(
     checks.equal(reply, (0, 3), "the producer's retry is deduplicated");
     checks.equal(producer.end(true).await?, 0, "the producer commits");
     let after = Some((6, true, Some(vec![(id, 0)])));
-    checks.equal(visible(&fetch_committed(&test_broker, &topic).await?), after.clone(), "read_committed consumers see the commit");
+    checks.equal(
+        visible(&fetch_committed(&test_broker, &topic).await?),
+        after.clone(),
+        "read_committed consumers see the commit",
+    );
     server.abort();
 
     // The state is `PrepareCommit`: neither the marker nor `CompleteCommit` was written.

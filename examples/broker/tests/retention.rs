@@ -147,7 +147,11 @@ async fn delete_records(checks: &mut Checks, client: &mut Client) -> Result<(), 
             format_args!("a fetch at offset {offset} respects the log start offset"),
         );
     }
-    checks.equal(delete(client, 2, &topic, 6).await?, (OUT_OF_RANGE, -1), "an offset past the end fails");
+    checks.equal(
+        delete(client, 2, &topic, 6).await?,
+        (OUT_OF_RANGE, -1),
+        "an offset past the end fails",
+    );
     checks.equal(delete(client, 2, &topic, -1).await?, (0, 5), "-1 deletes all");
     let unknown = TestTopic { name: StrBytes::from_static_str("no-such"), ..topic };
     checks.equal(delete(client, 2, &unknown, 0).await?.0, UNKNOWN_TOPIC, "an unknown topic fails");

@@ -181,7 +181,11 @@ async fn recreated_by_name(
     );
     let topic = client.create("again-by-name", 1).await?;
     client.produce(&topic, 0, batch(&[1], 1)?).await?;
-    checks.equal(fetcher.fetch(&[]).await?.with_records(), vec![0], "the re-created topic is served");
+    checks.equal(
+        fetcher.fetch(&[]).await?.with_records(),
+        vec![0],
+        "the re-created topic is served",
+    );
     Ok(())
 }
 
@@ -204,11 +208,7 @@ async fn partitions_added(
         let code = response.results.first().map(|result| result.error_code);
         checks.equal(code, Some(expected), format_args!("CreatePartitions to {count}"));
     }
-    checks.equal(
-        fetcher.fetch(&[]).await?.errors(),
-        vec![(1, 0)],
-        "the new partition is served",
-    );
+    checks.equal(fetcher.fetch(&[]).await?.errors(), vec![(1, 0)], "the new partition is served");
     Ok(())
 }
 

@@ -22,8 +22,9 @@ const ABORTABLE: i16 = 120;
 pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Failure> {
     let mut client = Client::connect(test_broker.address).await?;
     let topic = client.create("epochs", 2).await?;
-    let mut producer =
-        TransactionalProducer::init(test_broker.address, NAME, MINUTE_MS).await?.with_transaction_v2();
+    let mut producer = TransactionalProducer::init(test_broker.address, NAME, MINUTE_MS)
+        .await?
+        .with_transaction_v2();
     let id = producer.id;
     checks.equal(producer.write(&topic, 0).await?, (0, 0), "a batch begins a transaction");
     describe_and_verify(checks, &mut client, &topic, &producer).await?;
@@ -31,11 +32,7 @@ pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
     checks.equal(producer.end(true).await?, 0, "it is committed");
     checks.equal((producer.id, producer.epoch), (id, 1), "the commit bumps the epoch");
     (producer.id, producer.epoch) = first;
-    checks.equal(
-        producer.end(true).await?,
-        0,
-        "a retried EndTxn succeeds",
-    );
+    checks.equal(producer.end(true).await?, 0, "a retried EndTxn succeeds");
     checks.equal((producer.id, producer.epoch), (id, 1), "and gets the same response");
     (producer.id, producer.epoch, producer.sequence) = (first.0, first.1, 2);
     let late = producer.produce(&topic, 0).await?;
@@ -144,7 +141,11 @@ async fn list_transactions(checks: &mut Checks, client: &mut Client) -> Result<(
         let wanted = all.clone().with_transactional_id_pattern(Some(pattern.clone()));
         let response = client.call(2, &wanted).await?;
         let found = (response.error_code, response.transaction_states.len());
-        checks.equal(found, (error, count), format_args!("the pattern {pattern} must match whole ids"));
+        checks.equal(
+            found,
+            (error, count),
+            format_args!("the pattern {pattern} must match whole ids"),
+        );
     }
     Ok(())
 }

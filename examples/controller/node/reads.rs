@@ -33,7 +33,8 @@ impl Node {
 
     /// Encodes a batch of the records from the fetch offset on. Returns no bytes at the end offset.
     fn records_from(&self, request: &FetchRequest) -> Result<Vec<u8>, ErrorCode> {
-        let offset = api::metadata_fetch_offset(request).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+        let offset =
+            api::metadata_fetch_offset(request).ok_or(ErrorCode::UnknownTopicOrPartition)?;
         let first = usize::try_from(offset).map_err(|_| ErrorCode::OffsetOutOfRange)?;
         let rest = self.machine.records().get(first..).ok_or(ErrorCode::OffsetOutOfRange)?;
         let mut size = 0;

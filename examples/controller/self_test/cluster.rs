@@ -205,8 +205,10 @@ impl Cluster {
         let (_, leader) = self.leader().await?;
         let records = check::count(&leader).await?;
         let address = self.address(id)?;
-        wait_until(&format!("{id} catches up"), async || Ok(check::count(&address).await? >= records))
-            .await
+        wait_until(&format!("{id} catches up"), async || {
+            Ok(check::count(&address).await? >= records)
+        })
+        .await
     }
 
     /// Waits until the leader reports these voters.

@@ -425,7 +425,8 @@ mod tests {
     fn unused_topics_and_topic_ids_are_removed() {
         let mut session = FetcherSession::new(1);
         for index in 1..1_000 {
-            let sent = fetch_once(&mut session, TopicId::from_u128(index), &format!("topic-{index}"));
+            let sent =
+                fetch_once(&mut session, TopicId::from_u128(index), &format!("topic-{index}"));
             assert_eq!(sent, 3);
         }
         assert!(session.topics.len() <= 2, "{} topics", session.topics.len());

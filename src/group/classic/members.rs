@@ -444,8 +444,7 @@ impl Members {
         let member = self.slots.get_mut(key.0).and_then(|slot| slot.member.as_deref_mut());
         if let Some(member) = member {
             self.protocols.remove(&member.protocols);
-            if old.iter().any(|protocol| self.protocols.is_supported_by(&protocol.name, others))
-            {
+            if old.iter().any(|protocol| self.protocols.is_supported_by(&protocol.name, others)) {
                 self.bytes -= member.metadata_bytes();
                 member.protocols = old;
                 self.bytes += member.metadata_bytes();

@@ -164,10 +164,7 @@ impl ConsumerGroupMut<'_> {
 
     /// Bumps the group epoch if a regex resolution requires it. The metadata refresh deadline is
     /// reset only if the epoch is bumped.
-    fn refresh_after_resolution(
-        &mut self,
-        has_new_topics: bool,
-    ) -> Result<(), ConsumerGroupError> {
+    fn refresh_after_resolution(&mut self, has_new_topics: bool) -> Result<(), ConsumerGroupError> {
         if self.bump_epoch(has_new_topics.then_some("regex matches other topics"))? {
             self.group.metadata.mark_refreshed(self.now);
         }

@@ -123,9 +123,7 @@ impl GroupCoordinator {
         // A filter may be long, so cache its result for each of the few states and types.
         let mut cache = BTreeMap::new();
         Ok(self.committed_groups().map(|group| group.listed()).filter(move |group| {
-            *cache
-                .entry((group.state, group.group_type))
-                .or_insert_with(|| filter.matches(group))
+            *cache.entry((group.state, group.group_type)).or_insert_with(|| filter.matches(group))
         }))
     }
 

@@ -154,8 +154,7 @@ impl StreamsGroup {
             sort_by(&mut topics, |one, other| one.name.cmp(&other.name));
             topics
         };
-        let subtopologies =
-            self.typed.topology.iter().flat_map(|topology| by_id(&topology.value));
+        let subtopologies = self.typed.topology.iter().flat_map(|topology| by_id(&topology.value));
         let described = subtopologies.map(|subtopology| Subtopology {
             id: subtopology.id.clone(),
             source_topics: names(&subtopology.source_topics),

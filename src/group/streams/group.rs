@@ -266,8 +266,7 @@ impl GroupType for Streams {
     }
 
     fn state(group: &StreamsGroup) -> StateSummary {
-        let (record, topology) =
-            (group.typed.record.as_deref(), group.typed.topology.as_deref());
+        let (record, topology) = (group.typed.record.as_deref(), group.typed.topology.as_deref());
         let current = topology.map(|topology| topology.value.epoch);
         let state = if group.is_empty() {
             StreamsGroupState::Empty
@@ -296,9 +295,8 @@ impl GroupType for Streams {
 
     fn is_consistent(group: &StreamsGroup) -> bool {
         let members = || group.members().map(|(_, member)| member);
-        let is_held = |(role, task): (_, &Task)| {
-            group.typed.holders.count(&(task.clone(), role, None)) > 0
-        };
+        let is_held =
+            |(role, task): (_, &Task)| group.typed.holders.count(&(task.clone(), role, None)) > 0;
         // A target without a member counts too.
         members().filter(|it| it.assignment().assigned.tasks != *it.target()).count()
             <= group.typed.misaligned

@@ -146,10 +146,7 @@ impl StreamsGroupMut<'_> {
         // target. An epoch bump that keeps the targets makes it reconcile.
         let realigns = bump.is_none()
             && state == StreamsGroupState::Stable
-            && self
-                .group
-                .member(update.member)
-                .is_some_and(|member| typed.is_misaligned(member));
+            && self.group.member(update.member).is_some_and(|member| typed.is_misaligned(member));
         if let Some(reason) = bump.or_else(|| realigns.then_some("member differs from its target"))
         {
             self.bump_epoch(reason, |record| {

@@ -115,7 +115,8 @@ impl NodeConfig {
             let mut listener = self.listeners.iter().find(is_match)?.clone();
             if listener.host.is_empty() || &*listener.host == NON_ROUTABLE {
                 let static_address = self.voters.get(self.node_id).filter(|_| index == 0);
-                listener.host = static_address.map_or_else(|| "".into(), |address| address.host.clone());
+                listener.host =
+                    static_address.map_or_else(|| "".into(), |address| address.host.clone());
                 listener.port = static_address.map_or(listener.port, |address| address.port);
             }
             Some(listener)

@@ -99,6 +99,8 @@ mod tests {
     #[test]
     fn long_candidate_lists_keep_the_backoff_between_zero_and_the_maximum() {
         assert!(backoffs(12, 1_000).iter().all(|&wait| wait == 0));
-        assert!(backoffs(100, u32::MAX).iter().all(|&wait| (0..=i64::from(u32::MAX)).contains(&wait)));
+        assert!(
+            backoffs(100, u32::MAX).iter().all(|&wait| (0..=i64::from(u32::MAX)).contains(&wait))
+        );
     }
 }

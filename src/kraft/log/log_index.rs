@@ -143,7 +143,11 @@ impl LogIndex {
             return diverging.offset.min(self.end_offset);
         }
         let local = self.end_offset_for_epoch(diverging.epoch);
-        if local.epoch == diverging.epoch { local.offset.min(diverging.offset) } else { local.offset }
+        if local.epoch == diverging.epoch {
+            local.offset.min(diverging.offset)
+        } else {
+            local.offset
+        }
     }
 
     /// Records that a leader's epoch starts at the log end offset. It has no records yet.

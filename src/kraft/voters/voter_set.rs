@@ -226,7 +226,8 @@ impl VoterSet {
         let common =
             self.iter().filter(|v| other.get(v.key.id).is_some_and(|o| o.key == v.key)).count();
         // The minimum number of common voters in a majority of a set.
-        let min_common = |set: &Self| set.majority().saturating_sub(set.len().saturating_sub(common));
+        let min_common =
+            |set: &Self| set.majority().saturating_sub(set.len().saturating_sub(common));
         min_common(self) + min_common(other) > common
     }
 

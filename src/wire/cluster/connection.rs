@@ -4,7 +4,7 @@ use crate::error_code::ErrorCode;
 use crate::producer::ProducerIdBlock;
 use crate::wire::encode::malformed;
 use crate::wire::transaction::{allocate_producer_ids, allocated_producer_ids};
-use crate::wire::{Preamble, WireError, encode_request, validation, str_bytes};
+use crate::wire::{Preamble, WireError, encode_request, str_bytes, validation};
 use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
 use core::fmt;
@@ -177,8 +177,8 @@ pub(super) fn decode<R: Request>(
     preamble: Preamble,
     bytes: &Bytes,
 ) -> Result<R::Response, WireError> {
-    let (header, body) = validation::check_controller_response(bytes, R::KEY, preamble.api_version)?
-        .decode(
+    let (header, body) =
+        validation::check_controller_response(bytes, R::KEY, preamble.api_version)?.decode(
             bytes,
             |bytes, version| ResponseHeader::decode(bytes, R::Response::header_version(version)),
             <R::Response as Decodable>::decode,

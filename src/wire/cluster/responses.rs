@@ -220,9 +220,11 @@ impl<'a> ClusterView<'a> {
         let (first_name, first_index) = cursor.unwrap_or_default();
         let mut response = DescribeTopicPartitionsResponse::default();
         let is_all_topics = request.topics.is_empty();
-        if first_index < 0 || cursor.is_some() && !is_all_topics && !requested().any(|it| it == first_name)
+        if first_index < 0
+            || cursor.is_some() && !is_all_topics && !requested().any(|it| it == first_name)
         {
-            let invalid = |name| topic_entry(name).with_error_code(ErrorCode::InvalidRequest.code());
+            let invalid =
+                |name| topic_entry(name).with_error_code(ErrorCode::InvalidRequest.code());
             return response.with_topics(requested().map(invalid).collect());
         }
         let all = is_all_topics.then(|| image.topic_names_from(first_name)).into_iter().flatten();

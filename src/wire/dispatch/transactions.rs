@@ -135,7 +135,10 @@ pub(super) fn add_partitions(
             // A topic name can be long, so it is authorized and copied once for its partitions.
             last.take_if(|&mut (name, _)| !core::ptr::eq(name, topic));
             let (_, name) = last.get_or_insert_with(|| {
-                (core::ptr::from_ref(topic), authorize(Resource::Topic(topic)).map(|()| topic.into()))
+                (
+                    core::ptr::from_ref(topic),
+                    authorize(Resource::Topic(topic)).map(|()| topic.into()),
+                )
             });
             name.clone().and_then(|name| context.check_partition(topic, partition).map(|()| name))
         });

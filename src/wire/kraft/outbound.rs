@@ -47,7 +47,8 @@ pub fn encode_request(
     correlation_id: i32,
 ) -> Result<(Preamble, Bytes), WireError> {
     let cluster_id = sender.cluster_id;
-    let encoder_for = |key, min_version| RequestEncoder::new(key, min_version, sender, peer, correlation_id);
+    let encoder_for =
+        |key, min_version| RequestEncoder::new(key, min_version, sender, peer, correlation_id);
     match request {
         Request::Vote(vote) => {
             let min_version = if vote.is_pre_vote { PRE_VOTE_VERSION } else { 0 };

@@ -6,7 +6,7 @@ use crate::kraft::message::{Acknowledge, AddVoter, RemoveVoter, UpdateVoter};
 use crate::kraft::voters::{BlankListenerName, Endpoints, ListenerName, ReplicaKey};
 use crate::kraft::{ChangeError, CurrentLeader};
 use crate::wire::fields::AckWhenCommittedField;
-use crate::wire::{Preamble, WireError, decode_request, validation, str_bytes};
+use crate::wire::{Preamble, WireError, decode_request, str_bytes, validation};
 use alloc::string::ToString;
 use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};

@@ -87,7 +87,8 @@ impl<'m> ListFilters<'m> {
         unknown_states.dedup();
         let pattern = request.transactional_id_pattern.as_ref().map(StrBytes::as_str);
         // Each coordinator sorts a copy, which is O(n) if they are already sorted.
-        let mut producer_ids: Vec<i64> = request.producer_id_filters.iter().map(|id| **id).collect();
+        let mut producer_ids: Vec<i64> =
+            request.producer_id_filters.iter().map(|id| **id).collect();
         producer_ids.sort_unstable();
         Self {
             producer_ids,

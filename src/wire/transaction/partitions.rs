@@ -229,8 +229,8 @@ impl AddPartitionsReply {
         let Some((transaction, has_results @ false)) = self.results.get_mut(index) else { return };
         *has_results = true;
         self.missing -= 1;
-        let partitions =
-            { transaction.topic_results.iter_mut() }.flat_map(|topic| &mut topic.results_by_partition);
+        let partitions = { transaction.topic_results.iter_mut() }
+            .flat_map(|topic| &mut topic.results_by_partition);
         for (partition, result) in partitions.zip(results) {
             let error = result.err().unwrap_or(ErrorCode::None);
             partition.partition_error_code =

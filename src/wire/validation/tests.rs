@@ -186,7 +186,8 @@ impl MessageBuilder {
 
 /// Calls `call` with each message, at each version.
 fn for_each_message(mut call: impl FnMut(Direction, &'static Message, i16)) {
-    for (direction, messages) in [(Direction::Request, REQUESTS), (Direction::Response, RESPONSES)] {
+    for (direction, messages) in [(Direction::Request, REQUESTS), (Direction::Response, RESPONSES)]
+    {
         for message in messages {
             for version in message.versions() {
                 call(direction, message, version);
@@ -195,7 +196,12 @@ fn for_each_message(mut call: impl FnMut(Direction, &'static Message, i16)) {
     }
 }
 
-fn decode(direction: Direction, bytes: Vec<u8>, message: &Message, version: i16) -> Result<(), WireError> {
+fn decode(
+    direction: Direction,
+    bytes: Vec<u8>,
+    message: &Message,
+    version: i16,
+) -> Result<(), WireError> {
     let bytes = Bytes::from(bytes);
     match direction {
         Direction::Request => decode_request(bytes).map(drop),
@@ -203,7 +209,12 @@ fn decode(direction: Direction, bytes: Vec<u8>, message: &Message, version: i16)
     }
 }
 
-fn check(direction: Direction, bytes: &[u8], message: &Message, version: i16) -> Result<(), WireError> {
+fn check(
+    direction: Direction,
+    bytes: &[u8],
+    message: &Message,
+    version: i16,
+) -> Result<(), WireError> {
     match direction {
         Direction::Request => check_request(bytes, message.api_key, version).map(drop),
         Direction::Response => check_response(bytes, message.api_key, version).map(drop),
@@ -229,8 +240,9 @@ fn minimal_elements_decode_within_the_amplification_bound() {
                 continue; // this version lacks the array
             }
             let mut decoded = Ok(());
-            let memory =
-                allocation_counter::measure(|| decoded = decode(direction, bytes, message, version));
+            let memory = allocation_counter::measure(|| {
+                decoded = decode(direction, bytes, message, version)
+            });
             let context = format!("{} v{version} array {index}", message.api_key);
             decoded.unwrap_or_else(|error| panic!("{context}: {error}"));
             let bound = length * u64::try_from(MAX_AMPLIFICATION).unwrap() + FIXED_ALLOWANCE;
@@ -247,10 +259,18 @@ fn minimal_elements_decode_within_the_amplification_bound() {
 fn oversized_counts_are_rejected_without_allocating() {
     for_each_message(|direction, message, version| {
         for index in 0..array_count(message.fields) {
-            let one_element =
-                MessageBuilder::message(direction, message, version, Some((index, Fill::Elements(1))));
-            let empty =
-                MessageBuilder::message(direction, message, version, Some((index, Fill::Elements(0))));
+            let one_element = MessageBuilder::message(
+                direction,
+                message,
+                version,
+                Some((index, Fill::Elements(1))),
+            );
+            let empty = MessageBuilder::message(
+                direction,
+                message,
+                version,
+                Some((index, Fill::Elements(0))),
+            );
             if one_element == empty {
                 continue; // this version lacks the array
             }
@@ -270,7 +290,11 @@ fn oversized_counts_are_rejected_without_allocating() {
                     "{context}: {result:?}"
                 );
                 assert_eq!(memory.count_total, 0, "{context}");
-                assert_eq!(decode(direction, bytes.to_vec(), message, version), result, "{context}");
+                assert_eq!(
+                    decode(direction, bytes.to_vec(), message, version),
+                    result,
+                    "{context}"
+                );
             }
         }
     });
@@ -284,8 +308,9 @@ fn unknown_tagged_fields_decode_within_the_amplification_bound() {
             let bytes = MessageBuilder::message(direction, message, version, fill);
             let bound = bytes.len() * MAX_AMPLIFICATION + usize::try_from(FIXED_ALLOWANCE).unwrap();
             let mut decoded = Ok(());
-            let memory =
-                allocation_counter::measure(|| decoded = decode(direction, bytes, message, version));
+            let memory = allocation_counter::measure(|| {
+                decoded = decode(direction, bytes, message, version)
+            });
             let context = format!("{} v{version} array {index}", message.api_key);
             assert_eq!(decoded, Ok(()), "{context}");
             assert!(memory.bytes_max <= u64::try_from(bound).unwrap(), "{context}: {memory:?}");
@@ -315,7 +340,8 @@ fn more_than_ten_thousand_tagged_fields_in_a_section_are_rejected() {
         let many = tags(10_000);
         let bound = many.len() * MAX_AMPLIFICATION + usize::try_from(FIXED_ALLOWANCE).unwrap();
         let mut decoded = Ok(());
-        let memory = allocation_counter::measure(|| decoded = decode(direction, many, message, version));
+        let memory =
+            allocation_counter::measure(|| decoded = decode(direction, many, message, version));
         assert_eq!(decoded, Ok(()));
         assert!(memory.bytes_max <= u64::try_from(bound).unwrap(), "{memory:?}");
         let result = decode(direction, tags(10_001), message, version);
@@ -329,7 +355,8 @@ fn more_than_ten_thousand_tagged_fields_in_a_section_are_rejected() {
 #[test]
 fn validation_allocates_nothing() {
     for_each_message(|direction, message, version| {
-        let bytes = MessageBuilder::message(direction, message, version, Some((0, Fill::Elements(100))));
+        let bytes =
+            MessageBuilder::message(direction, message, version, Some((0, Fill::Elements(100))));
         let memory = allocation_counter::measure(|| {
             check(direction, &bytes, message, version).unwrap();
         });

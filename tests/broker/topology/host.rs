@@ -93,7 +93,11 @@ impl Host {
         }
         while let Some(call) = self.shard.poll_plugin_call() {
             if !matches!(call, PluginCall::Get(_)) {
-                assert_eq!(self.stored_epochs()[0], Some(UNCERTAIN), "{call:?} without its barrier");
+                assert_eq!(
+                    self.stored_epochs()[0],
+                    Some(UNCERTAIN),
+                    "{call:?} without its barrier"
+                );
             }
             self.calls.push_back(call);
         }

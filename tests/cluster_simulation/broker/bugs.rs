@@ -154,14 +154,19 @@ impl Broker {
         let is_equal =
             new.partition_epoch() == old.partition_epoch() && old.has_pending_isr_change();
         let high_watermark = old.log().high_watermark();
-        cx.coverage.reach_if(is_now_leader && was_leader && skipped_epochs > 0, RareState::LeaderSkippedAnEpoch);
+        cx.coverage.reach_if(
+            is_now_leader && was_leader && skipped_epochs > 0,
+            RareState::LeaderSkippedAnEpoch,
+        );
         cx.coverage.reach_if(is_older, RareState::MetadataOlderThanAlterPartitionResponse);
         cx.coverage.reach_if(is_equal, RareState::RegistrationDuringNextProposal);
 
         self.bugs.changes.insert(id, change.clone());
         self.replication.update(change, self.logs.get_mut(&id).unwrap(), cx.now).unwrap();
         match cx.bug {
-            Some(Bug::FollowerTruncatesToHighWatermark) if !is_now_leader && skipped_epochs >= 0 => {
+            Some(Bug::FollowerTruncatesToHighWatermark)
+                if !is_now_leader && skipped_epochs >= 0 =>
+            {
                 self.reopen(id, |storage| storage.remove_from(high_watermark), cx);
             }
             Some(Bug::OlderRegistrationIsApplied) if is_older => self.reopen(id, |_| {}, cx),
@@ -177,7 +182,9 @@ impl Broker {
             Some(Bug::FollowerOffsetsKeptAfterReelection) if is_now_leader && !was_leader => {
                 self.repeat_fetches(id, cx);
             }
-            Some(Bug::FollowerOffsetsKeptAfterSkippedEpoch) if is_now_leader && was_leader && skipped_epochs > 0 => {
+            Some(Bug::FollowerOffsetsKeptAfterSkippedEpoch)
+                if is_now_leader && was_leader && skipped_epochs > 0 =>
+            {
                 self.repeat_fetches(id, cx);
             }
             Some(Bug::FollowerOffsetsKeptAfterSkippedEpoch) if !is_now_leader => {
@@ -352,7 +359,9 @@ impl Broker {
             let replica = self.replica(proposal.partition).filter(|it| it.is_leader())?;
             let isr: Vec<_> = proposal.isr.iter().map(|member| member.broker_id).collect();
             let result = match (cx.bug?, isr.len() > replica.isr().count()) {
-                (Bug::HighWatermarkIgnoresProposedMember, true) => Err(ErrorCode::IneligibleReplica),
+                (Bug::HighWatermarkIgnoresProposedMember, true) => {
+                    Err(ErrorCode::IneligibleReplica)
+                }
                 (Bug::IsrShrinksBeforeControllerResponse, false) => {
                     let (leader_epoch, partition_epoch) =
                         (proposal.leader_epoch, proposal.partition_epoch);

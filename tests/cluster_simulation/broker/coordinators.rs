@@ -117,7 +117,8 @@ impl Broker {
             let config = TransactionConfig::default().with_write_timeout_ms(500);
             Shard::Transaction(TransactionShard::new(config, leader_epoch).into())
         };
-        let load_at = (self.logs[&id].end_offset() > 0).then(|| cx.random_time(0, cx.plan.latency_ms));
+        let load_at =
+            (self.logs[&id].end_offset() > 0).then(|| cx.random_time(0, cx.plan.latency_ms));
         let hosted =
             HostedShard { shard, leader_epoch, load_at, last_loaded: None, deadline: None };
         self.coordinators.shards.insert(id, hosted);
@@ -461,7 +462,10 @@ impl Broker {
         cx: &mut Context,
     ) -> Result<(), ErrorCode> {
         let is_fatal = !code.is_retriable() && code != ErrorCode::ConcurrentTransactions;
-        cx.coverage.reach_if(is_fatal && code != ErrorCode::None, RareState::TransactionVerificationFailed);
+        cx.coverage.reach_if(
+            is_fatal && code != ErrorCode::None,
+            RareState::TransactionVerificationFailed,
+        );
         let admitted = self.log_of(write)?.admit(admission, code).map_err(|error| error.code())?;
         self.write(call, write, Some(admitted), cx)
     }

@@ -85,7 +85,8 @@ impl Broker {
         });
         let visited: Vec<_> = visited.collect();
         let has_skipped = visited.len() < fetch.context.partition_count();
-        cx.coverage.reach_if(has_skipped && fetch.follower.is_some(), RareState::IdlePartitionSkipped);
+        cx.coverage
+            .reach_if(has_skipped && fetch.follower.is_some(), RareState::IdlePartitionSkipped);
         let (mut reads, mut results) = (Vec::new(), Vec::new());
         for (slot, id, is_resolved, params) in visited {
             let result = match fetch.follower {
@@ -196,9 +197,13 @@ impl Broker {
             LogOperation::Truncate { end_offset } if end_offset == log.end_offset() => {
                 RareState::TruncationOfEmptyEpoch
             }
-            LogOperation::Truncate { .. } if storage.checkpoints.is_empty() => RareState::Truncation,
+            LogOperation::Truncate { .. } if storage.checkpoints.is_empty() => {
+                RareState::Truncation
+            }
             LogOperation::Truncate { .. } => RareState::TruncationFromCheckpoint,
-            LogOperation::TruncateFully { batches: 0, .. } => RareState::FullTruncationToLeaderStartOffset,
+            LogOperation::TruncateFully { batches: 0, .. } => {
+                RareState::FullTruncationToLeaderStartOffset
+            }
             LogOperation::TruncateFully { .. } => RareState::FullTruncationInsideBatch,
         });
         let updated = log.update(update, storage, cx.time());

@@ -372,7 +372,9 @@ impl Broker {
             }
             Sent::Admission(call, write, admission) => {
                 let code = response.err().unwrap_or(ErrorCode::None);
-                if let Err(error) = self.handle_admission_response(call, &write, admission, code, cx) {
+                if let Err(error) =
+                    self.handle_admission_response(call, &write, admission, code, cx)
+                {
                     self.respond(call, Err(error), cx);
                 }
             }
@@ -436,7 +438,8 @@ impl Broker {
             let epochs = self.replication.partition(log).unwrap().log().epochs();
             let is_earlier = epochs.epoch_for_offset(last_offset) != log.leader_epoch();
             cx.coverage.reach_if(is_earlier, RareState::DuplicateOnNewLeader);
-            cx.coverage.reach_if(last_offset >= log.high_watermark(), RareState::UncommittedDuplicate);
+            cx.coverage
+                .reach_if(last_offset >= log.high_watermark(), RareState::UncommittedDuplicate);
         }
         if acks == Acks::Leader {
             self.respond(call, Ok(Reply::Done), cx);
@@ -455,7 +458,8 @@ impl Broker {
             ErrorCode::None => {
                 self.observe(cx);
                 let committed = cx.checker.committed_at(id, last_offset).map(|it| it.checksum);
-                if committed != Some(checksum) && last_offset >= cx.checker.max_log_start_offset(id) {
+                if committed != Some(checksum) && last_offset >= cx.checker.max_log_start_offset(id)
+                {
                     cx.checker.fail(Invariant::Pr13, format!("offset {last_offset} of {id:?}"));
                 }
                 return self.respond(call, Ok(Reply::Done), cx);

@@ -1,14 +1,13 @@
 //! The clients, and the checks that they run on their responses.
 
-mod verifier;
 mod processor;
 mod producer;
+mod verifier;
 
 use crate::checker::Invariant;
 use crate::controller::Controller;
 use crate::network::{Context, Event, FETCH_VERSION, Node, Request, START};
 use crate::plan::{INPUT_PARTITIONS, Workload};
-use verifier::Verifier;
 use kafka_coordination::TopicIdPartition;
 use kafka_coordination::fetch::{FetchParams, FetcherSession, PartitionRequest};
 use kafka_coordination::producer::{BatchHeader, RecordBatch, encode_records};
@@ -20,6 +19,7 @@ use processor::Processor;
 use producer::Producer;
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter;
+use verifier::Verifier;
 
 /// The transaction outcomes that the processors have seen, by transaction serial number.
 #[derive(Default)]
@@ -50,10 +50,12 @@ impl Clients {
         };
         let (mut producers, mut processors, mut verifier) = (Vec::new(), Vec::new(), None);
         for partition in 0..cx.plan.event_partitions {
-            producers.extend([-1, 1].map(|acks| Producer::for_events_topic(node(cx), partition, acks)));
+            producers
+                .extend([-1, 1].map(|acks| Producer::for_events_topic(node(cx), partition, acks)));
         }
         if cx.plan.workload == Workload::ExactlyOnce {
-            producers.extend((0..INPUT_PARTITIONS).map(|it| Producer::for_input_topic(node(cx), it)));
+            producers
+                .extend((0..INPUT_PARTITIONS).map(|it| Producer::for_input_topic(node(cx), it)));
             processors.extend(["a", "b", "c"].map(|id| Processor::new(node(cx), id)));
             verifier = Some(Verifier::new(node(cx).node));
         }

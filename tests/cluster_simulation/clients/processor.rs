@@ -113,7 +113,8 @@ impl Processor {
                 self.connection.leaders.clear();
             }
             if self.heartbeat.take_if(|it| *it == call).is_some() {
-                self.heartbeat_at = cx.random_time(HEARTBEAT_INTERVAL_MS / 2, HEARTBEAT_INTERVAL_MS);
+                self.heartbeat_at =
+                    cx.random_time(HEARTBEAT_INTERVAL_MS / 2, HEARTBEAT_INTERVAL_MS);
                 cx.schedule(self.heartbeat_at, self.connection.node, Event::Timer);
                 self.receive_heartbeat(response, cx);
             } else if self.call.take_if(|it| *it == call).is_some() {
@@ -175,7 +176,12 @@ impl Processor {
         }
     }
 
-    fn send(&mut self, controller: &Controller, history: &mut TransactionHistory, cx: &mut Context) {
+    fn send(
+        &mut self,
+        controller: &Controller,
+        history: &mut TransactionHistory,
+        cx: &mut Context,
+    ) {
         let Self { transactional_id, producer, .. } = *self;
         let coordinator = partition_of(transactional_id, TRANSACTION_PARTITIONS) as i32;
         let to_coordinator = |request| {

@@ -26,12 +26,25 @@ pub(super) struct Producer {
 impl Producer {
     pub(super) fn for_events_topic(connection: Connection, partition: i32, acks: i16) -> Self {
         let (id, key) = (TopicIdPartition::new(TopicId::ZERO, partition), ProducerKey::new(-1, -1));
-        Self { connection, id, acks, key, sequence: -1, batch: None, call: None, remaining_batches: 0 }
+        Self {
+            connection,
+            id,
+            acks,
+            key,
+            sequence: -1,
+            batch: None,
+            call: None,
+            remaining_batches: 0,
+        }
     }
 
     pub(super) fn for_input_topic(connection: Connection, partition: i32) -> Self {
         let id = TopicIdPartition::new(INPUT, partition);
-        Self { id, remaining_batches: INPUT_RECORDS, ..Self::for_events_topic(connection, partition, -1) }
+        Self {
+            id,
+            remaining_batches: INPUT_RECORDS,
+            ..Self::for_events_topic(connection, partition, -1)
+        }
     }
 
     pub(super) const fn is_done(&self) -> bool {

@@ -62,7 +62,10 @@ fn tags(list: &Value) -> Result<Vec<String>, String> {
     Ok(text(list)?.split(',').filter(|tag| !tag.is_empty()).map(|tag| tag.trim().into()).collect())
 }
 
-pub(super) fn config_of(configs: &Fields<'_>, called: &AssignorCalls) -> Result<GroupConfig, String> {
+pub(super) fn config_of(
+    configs: &Fields<'_>,
+    called: &AssignorCalls,
+) -> Result<GroupConfig, String> {
     let find = |name: &str| configs.find(&format!("group.streams.{name}"));
     let number = |name: &str, default: i32| find(name).map_or(Ok(default), integer);
     let bounded = |name: &str, value, min, max| -> Result<_, String> {

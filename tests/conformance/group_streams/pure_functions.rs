@@ -1,6 +1,8 @@
 //! Task reconciliation of one member, and topology configuration, without a coordinator.
 
-use super::values::{ROLES, borrowed, without_empty_fields, task_list, tasks_of, topics_value, topology_of};
+use super::values::{
+    ROLES, borrowed, task_list, tasks_of, topics_value, topology_of, without_empty_fields,
+};
 use crate::fields::{Fields, integer, same};
 use crate::runner::Outcome;
 use kafka_coordination::group::MemberState;

@@ -1,7 +1,9 @@
 //! The requests of a scenario, and their responses.
 
 use super::Replay;
-use super::values::{borrowed, without_empty_fields, task_list, tasks_value, text, topics_value, topology_of};
+use super::values::{
+    borrowed, task_list, tasks_value, text, topics_value, topology_of, without_empty_fields,
+};
 use crate::fields::{Fields, integer};
 use crate::group_deviations::{Output, items};
 use bytes::Bytes;

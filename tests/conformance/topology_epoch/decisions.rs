@@ -1,7 +1,7 @@
 //! Single decisions: whether a heartbeat response requests a topology description, the backoff
 //! after a push, plugin call results, and describe statuses.
 
-use super::{description_epochs, optional_topology_epoch, error, optional_stored_epoch};
+use super::{description_epochs, error, optional_stored_epoch, optional_topology_epoch};
 use crate::fields::{Fields, integer, same};
 use crate::runner::Outcome;
 use crate::topology_backoff::{NoJitter, window, without_jitter};
@@ -95,7 +95,8 @@ pub(super) fn description_request(scenario: &Fields<'_>) -> Result<Outcome, Stri
 
 pub(super) fn backoff_after_push(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let now = Monotonic::from_millis(scenario.integer("now_ms")?);
-    let pushed = optional_topology_epoch(scenario.value("pushed_epoch")?)?.ok_or("a push without epoch")?;
+    let pushed =
+        optional_topology_epoch(scenario.value("pushed_epoch")?)?.ok_or("a push without epoch")?;
     let written = match optional_string(scenario.value("write_error")?)? {
         None => Ok(()),
         Some(name) => Err(error(name)?),

@@ -1,7 +1,7 @@
 //! `topology_epoch`: individual decisions that depend on the stored topology epoch.
 
-mod shard;
 mod decisions;
+mod shard;
 
 use crate::fields::Fields;
 use crate::runner::{Outcome, Subject};
@@ -32,7 +32,9 @@ pub(crate) fn error(name: &str) -> Result<ErrorCode, String> {
 }
 
 /// Reads a topology epoch, or `None` for -1 or `null`.
-pub(crate) fn optional_topology_epoch(value: &serde_json::Value) -> Result<Option<TopologyEpoch>, String> {
+pub(crate) fn optional_topology_epoch(
+    value: &serde_json::Value,
+) -> Result<Option<TopologyEpoch>, String> {
     let number = crate::value::optional_integer(value)?.unwrap_or(-1);
     match TopologyEpoch::new(number) {
         None if number != -1 => Err(format!("not an epoch: {number}")),

@@ -1,7 +1,7 @@
 //! Operations of one coordinator shard. The rest of the group coordinator's state (members,
 //! offsets, other records) is taken from the vectors.
 
-use super::{optional_topology_epoch, error};
+use super::{error, optional_topology_epoch};
 use crate::fields::{Fields, each_step, same};
 use crate::pins;
 use crate::runner::Outcome;

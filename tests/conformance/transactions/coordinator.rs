@@ -1,8 +1,8 @@
 //! Replays a scenario step by step on `Coordinators`, which routes requests to the coordinator of
 //! each partition, with a log and a clock.
 
-use super::markers::{Leader, Sent, merge_markers};
 use super::deviations::{STALE_EPOCH, SUCCESSOR, UNWRITTEN_ID, is_unwritten};
+use super::markers::{Leader, Sent, merge_markers};
 use super::requests::response_value;
 use crate::fields::{Fields, integer};
 use crate::pins;

@@ -29,7 +29,10 @@ pub(super) fn is_unwritten(entry: &Value) -> bool {
 impl Replay {
     /// Returns the name of the deviation that allows this step to differ, based on the state before
     /// the step.
-    pub(super) fn deviation_in(&mut self, step: &Fields<'_>) -> Result<Option<&'static str>, String> {
+    pub(super) fn deviation_in(
+        &mut self,
+        step: &Fields<'_>,
+    ) -> Result<Option<&'static str>, String> {
         let id = step.find("transactional_id").and_then(Value::as_str).unwrap_or_default();
         let sees_unwritten_id = match step.string("op")? {
             "init_producer_id" => {
@@ -40,7 +43,9 @@ impl Replay {
                     _ => None,
                 };
                 let entry = self.coordinators.find(id).ok().and_then(|it| it.describe(id).ok());
-                return Ok(entry.and_then(|entry| init_producer_id_deviation(&entry.values, expected)));
+                return Ok(
+                    entry.and_then(|entry| init_producer_id_deviation(&entry.values, expected))
+                );
             }
             "list" | "expire_transactional_ids" => self.entries.values().any(is_unwritten),
             _ => self.entries.get(id).is_some_and(is_unwritten),
@@ -62,7 +67,10 @@ impl Replay {
     }
 }
 
-fn init_producer_id_deviation(values: &TransactionValues, expected: Option<ProducerKey>) -> Option<&'static str> {
+fn init_producer_id_deviation(
+    values: &TransactionValues,
+    expected: Option<ProducerKey>,
+) -> Option<&'static str> {
     let Some(expected) = expected else {
         let is_rotated = values.producer_epoch >= FINAL_EPOCH && values.state.may_expire();
         return is_rotated.then_some(SUCCESSOR);

@@ -84,7 +84,8 @@ impl Replay {
                 }
             }
             let deleted = Sent { partitions: deleted, ..sent };
-            self.complete_marker(&deleted, |_| Ok(MarkOutcome::Deleted)).expect("there is an outcome");
+            self.complete_marker(&deleted, |_| Ok(MarkOutcome::Deleted))
+                .expect("there is an outcome");
         }
         self.waiting = still_waiting;
 

@@ -7,9 +7,9 @@
 //! - [`listing`]: `DescribeTransactions` and `ListTransactions`.
 
 mod coordinator;
+mod deviations;
 mod listing;
 mod markers;
-mod deviations;
 mod requests;
 
 use crate::fields::{Fields, integer, same};

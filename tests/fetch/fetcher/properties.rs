@@ -209,9 +209,9 @@ impl Pair {
     fn compare(&self) {
         let (session, model) = (&self.session, &self.model);
         assert_eq!(session.next_metadata(), model.next);
-        let cached = session
-            .partitions()
-            .map(|cached| ((cached.topic.to_string(), cached.partition), (cached.id, cached.params)));
+        let cached = session.partitions().map(|cached| {
+            ((cached.topic.to_string(), cached.partition), (cached.id, cached.params))
+        });
         assert_eq!(cached.collect::<Vec<_>>(), model.partitions);
         let names: Vec<_> = session.topic_names().collect();
         assert_eq!(names.len(), model.names.len());

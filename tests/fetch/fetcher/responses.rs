@@ -26,7 +26,8 @@ fn in_flight(is_incremental: bool) -> (FetcherSession, [Key; 2]) {
 #[test]
 fn each_response_determines_the_verdict_and_the_next_fetch_metadata() {
     let failed = |error| ResponseHead { error, session_id: 0, ..HEAD };
-    let (not_found, stale) = (ErrorCode::FetchSessionIdNotFound, ErrorCode::InvalidFetchSessionEpoch);
+    let (not_found, stale) =
+        (ErrorCode::FetchSessionIdNotFound, ErrorCode::InvalidFetchSessionEpoch);
     let without_session = ResponseHead { session_id: 0, ..HEAD };
     let throttled = ResponseHead { throttle_time_ms: 9, ..without_session };
     // Whether the request was incremental, the response, its partition count, the verdict, and the
@@ -45,7 +46,8 @@ fn each_response_determines_the_verdict_and_the_next_fetch_metadata() {
         let (mut session, all) = in_flight(is_incremental);
         assert_eq!(handle_head(&mut session, head, &all[..partition_count]), verdict);
         assert_eq!(session.next_metadata(), next, "{verdict:?}");
-        let is_unusable = matches!(verdict, ResponseVerdict::Failed(_) | ResponseVerdict::Throttled);
+        let is_unusable =
+            matches!(verdict, ResponseVerdict::Failed(_) | ResponseVerdict::Throttled);
         assert_eq!(verdict.is_processable(), !is_unusable);
     }
 }

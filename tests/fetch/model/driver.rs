@@ -310,7 +310,9 @@ impl Driver {
         let (read_results, mut reads): (Vec<_>, Vec<PartitionRead>) = read_results
             .into_iter()
             .zip(slots)
-            .filter_map(|((key, read_result), slot)| Some(((key, read_result), read_result.to_read(slot?))))
+            .filter_map(|((key, read_result), slot)| {
+                Some(((key, read_result), read_result.to_read(slot?)))
+            })
             .unzip();
         let sizes = [(); 2].map(|()| self.cache.response_size(&context, &reads));
         let sizing_changed = self.last.state != self.cache.export();

@@ -14,5 +14,5 @@ pub(crate) mod operation;
 pub(crate) mod read_result;
 pub(crate) mod reference;
 pub(crate) mod request;
-pub(crate) mod tracking;
 pub(crate) mod topic_set;
+pub(crate) mod tracking;

@@ -100,7 +100,8 @@ fn read_again(
         let key = &visited.key;
         let mut read_results = finished.read_results.iter().rev();
         let read = read_results.find(|(it, _)| it.is_same(key, session.uses_topic_ids));
-        let Some((read_result, is_included)) = read.and_then(|(_, it)| second_read(finished, it)) else {
+        let Some((read_result, is_included)) = read.and_then(|(_, it)| second_read(finished, it))
+        else {
             continue;
         };
         let slot = cache.slots(&context).find(key.id, &key.name, key.partition);
@@ -117,7 +118,9 @@ fn read_again(
 fn fs_15_unchanged_reads_are_included_only_with_records_errors_or_redirects() {
     after_each_step(|| {
         |driver, step| {
-            read_again(driver, step, |_, read_result| Some((*read_result, read_result.is_repeated())))
+            read_again(driver, step, |_, read_result| {
+                Some((*read_result, read_result.is_repeated()))
+            })
         }
     });
 }
@@ -142,7 +145,9 @@ fn fs_17_an_omitted_partition_has_nothing_unreported() {
     after_each_step(|| {
         |_, step| {
             let Some((finished, session)) = session_response(step) else { return Ok(()) };
-            for ((key, read_result), included) in finished.read_results.iter().zip(&finished.included) {
+            for ((key, read_result), included) in
+                finished.read_results.iter().zip(&finished.included)
+            {
                 if *included {
                     continue;
                 }

@@ -25,7 +25,9 @@ pub(super) fn owned_and_unassigned(group: &Group) -> (Vec<MemberPartitions>, Mem
 
 pub(super) fn uniform(group: &Group) -> UniformResult {
     let mut response = match group.subscriptions {
-        Subscriptions::Same => UniformResult { assignments: homogeneous(group), has_converged: true },
+        Subscriptions::Same => {
+            UniformResult { assignments: homogeneous(group), has_converged: true }
+        }
         Subscriptions::Mixed => heterogeneous(group),
     };
     for assignment in &mut response.assignments {
@@ -97,12 +99,15 @@ fn subscribers_by_load(group: &Group, topic: u32, assignments: &[MemberPartition
 
 fn balance(topic: u32, mut by_load: Vec<usize>, assignments: &mut [MemberPartitions]) {
     let size = |assignment: &MemberPartitions| assignment.len() as i64;
-    let (least, most) = (size(&assignments[by_load[0]]), size(&assignments[by_load[by_load.len() - 1]]));
+    let (least, most) =
+        (size(&assignments[by_load[0]]), size(&assignments[by_load[by_load.len() - 1]]));
     if most - least <= 1 {
         return;
     }
-    let mut stacks: Vec<_> =
-        assignments.iter().map(|assignment| BTreeSet::from_iter(partitions_of(assignment, topic))).collect();
+    let mut stacks: Vec<_> = assignments
+        .iter()
+        .map(|assignment| BTreeSet::from_iter(partitions_of(assignment, topic)))
+        .collect();
     let (mut low, mut low_end, mut low_next) = (least - 1, 0, 0);
     let (mut high, mut high_start, mut high_end) = (most + 1, by_load.len(), by_load.len());
     let mut high_next = by_load.len() as isize - 1;

@@ -111,7 +111,10 @@ impl Checker {
         // phase.
         let phases =
             [ClassicGroupState::PreparingRebalance, ClassicGroupState::CompletingRebalance];
-        if after.state != before.state && phases.contains(&after.state) && !after.is_in_initial_delay {
+        if after.state != before.state
+            && phases.contains(&after.state)
+            && !after.is_in_initial_delay
+        {
             let longest = after.members.iter().map(|it| i64::from(it.rebalance_ms)).max();
             let end = call.now + longest.unwrap_or_default();
             assert_eq!(after.phase_deadline, Some(end), "GC-21: {before:?} {after:?}");
@@ -135,16 +138,22 @@ impl Checker {
             let has_waited = previous.awaits_sync && !member.awaits_sync;
             let may_renew_session = call.member.as_ref() == Some(&member.id)
                 || has_waited
-                || previous.awaiting_request.is_some_and(|request| call.completed.contains(&request));
+                || previous
+                    .awaiting_request
+                    .is_some_and(|request| call.completed.contains(&request));
             let is_session_renewed = member.session.is_some() && member.session != previous.session;
-            assert!(may_renew_session || !is_session_renewed, "GC-17: no heartbeat from {member:?}");
+            assert!(
+                may_renew_session || !is_session_renewed,
+                "GC-17: no heartbeat from {member:?}"
+            );
         }
         self.check_initial_delay(before.is_in_initial_delay, after, call);
     }
 
     /// The join phase lasts until all members have joined or the rebalance timeout elapses.
     fn check_join_phase_end(before: &Snapshot, after: &Snapshot, call: &Call) {
-        let has_timed_out = call.is_timeout && before.phase_deadline.is_some_and(|at| at <= call.now);
+        let has_timed_out =
+            call.is_timeout && before.phase_deadline.is_some_and(|at| at <= call.now);
         if before.state != ClassicGroupState::PreparingRebalance || has_timed_out {
             return;
         }
@@ -181,7 +190,12 @@ impl Checker {
 
     /// GC-24: the initial rebalance delay of an empty group is bounded. `was_in_initial_delay` is
     /// whether the delay had begun before the call.
-    pub(crate) fn check_initial_delay(&mut self, was_in_initial_delay: bool, after: &Snapshot, call: &Call) {
+    pub(crate) fn check_initial_delay(
+        &mut self,
+        was_in_initial_delay: bool,
+        after: &Snapshot,
+        call: &Call,
+    ) {
         if !after.is_in_initial_delay {
             self.initial_delay_deadlines.remove(&after.incarnation);
             return;
@@ -193,6 +207,9 @@ impl Checker {
             self.initial_delay_deadlines.insert(after.incarnation, call.now + longest);
         }
         let latest = self.initial_delay_deadlines.get(&after.incarnation).copied();
-        assert!(call.is_late || after.phase_deadline <= latest, "GC-24: {after:?}, at most {latest:?}");
+        assert!(
+            call.is_late || after.phase_deadline <= latest,
+            "GC-24: {after:?}, at most {latest:?}"
+        );
     }
 }

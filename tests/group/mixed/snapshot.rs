@@ -92,7 +92,9 @@ impl Snapshot {
             (Self::Classic(group), Self::Classic(logged)) => {
                 let is_stable_or_empty =
                     matches!(group.state, ClassicGroupState::Stable | ClassicGroupState::Empty);
-                !is_stable_or_empty || !is_persisted || group.stable_state() == logged.stable_state()
+                !is_stable_or_empty
+                    || !is_persisted
+                    || group.stable_state() == logged.stable_state()
             }
             (Self::Classic(_), Self::Consumer(..)) => false,
         }
@@ -165,7 +167,9 @@ pub(crate) fn compare(
     for id in live.keys().chain(logged.keys()) {
         let (live, logged) = (live.get(id), logged.get(id));
         let is_same = match (live, logged) {
-            (Some(live), Some(logged)) => live.matches_replay(logged, !maybe_unpersisted.contains(id)),
+            (Some(live), Some(logged)) => {
+                live.matches_replay(logged, !maybe_unpersisted.contains(id))
+            }
             (live, logged) => live.is_none() == logged.is_none(),
         };
         assert!(is_same, "GN-3, GM-9: {id} and {which}\n  live   {live:?}\n  logged {logged:?}");
@@ -191,6 +195,8 @@ pub(crate) fn compacted(log: &[Record], mut choice: u64, drops_tombstones: bool)
     for (_, (key, _)) in &kept {
         *counts.entry(key).or_default() += 1;
     }
-    kept.retain(|(_, (key, value))| !drops_tombstones || value.is_some() || counts[&**key] > 1 || next() > 1);
+    kept.retain(|(_, (key, value))| {
+        !drops_tombstones || value.is_some() || counts[&**key] > 1 || next() > 1
+    });
     kept.into_iter().map(|(_, record)| record).collect()
 }

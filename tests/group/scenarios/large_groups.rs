@@ -303,7 +303,10 @@ fn an_oversized_leave_is_split_and_recovers_from_a_failure_after_any_batch() {
         host.join("classic", &["a"], &[]);
         assert_eq!(count_target_partitions(&mut host), 2);
         if has_left {
-            assert!(successful_writes > 2 && live.members.len() == 1, "{successful_writes} batches");
+            assert!(
+                successful_writes > 2 && live.members.len() == 1,
+                "{successful_writes} batches"
+            );
             break;
         }
     }

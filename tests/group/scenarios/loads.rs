@@ -35,7 +35,9 @@ fn a_group_whose_epoch_record_is_corrupt_is_reassigned() {
     for member in ["m", "n", "o"] {
         host.consumer_heartbeat(&joining(member, &["a"]));
     }
-    for (_, value) in host.log.iter_mut().filter(|(key, _)| key.starts_with(&CONSUMER_GROUP_METADATA_KEY)) {
+    for (_, value) in
+        host.log.iter_mut().filter(|(key, _)| key.starts_with(&CONSUMER_GROUP_METADATA_KEY))
+    {
         *value = Some(vec![0]);
     }
     assert_eq!(host.reload(), 3);

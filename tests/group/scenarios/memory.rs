@@ -16,7 +16,11 @@ fn measure(fill: impl FnOnce(&mut Host)) -> (u64, u64) {
     let estimate = host.groups.stats().bytes;
     let groups = host.groups;
     let freed = allocation_counter::measure(|| drop(groups));
-    (estimate, freed.bytes_current.unsigned_abs() + ALLOCATION_OVERHEAD * freed.count_current.unsigned_abs())
+    (
+        estimate,
+        freed.bytes_current.unsigned_abs()
+            + ALLOCATION_OVERHEAD * freed.count_current.unsigned_abs(),
+    )
 }
 
 fn assert_estimate(what: &str, fill: impl Fn(&mut Host, usize)) {

@@ -105,7 +105,9 @@ fn a_member_that_does_not_sync_is_removed_although_the_first_write_fails_late() 
     host.call(|it, env| {
         env.now = env.now.saturating_add(1_000);
         it.handle_timeout(env);
-        let Some(GroupEffect::Append(removal)) = it.poll_effect() else { panic!("the member is not removed") };
+        let Some(GroupEffect::Append(removal)) = it.poll_effect() else {
+            panic!("the member is not removed")
+        };
         env.now = env.now.saturating_add(5_000);
         it.handle_timeout(env);
         it.appended(removal.id(), Err(ErrorCode::NotEnoughReplicas), env);
@@ -181,7 +183,9 @@ fn a_loaded_classic_member_without_a_rebalance_timeout_has_time_to_join() {
         let mut host = mixed_group(PLACEHOLDER_TIMEOUT_MS);
         host.sync("i", &[]);
         for value in host.log.iter_mut().filter_map(|(_, value)| value.as_mut()) {
-            if let Some(at) = value.windows(4).position(|it| it == PLACEHOLDER_TIMEOUT_MS.to_be_bytes()) {
+            if let Some(at) =
+                value.windows(4).position(|it| it == PLACEHOLDER_TIMEOUT_MS.to_be_bytes())
+            {
                 value[at..at + 4].fill(0);
             }
         }

@@ -2,7 +2,7 @@
 //! deleted while the plugin may hold its description: epochs, events and blocked deletions.
 
 use super::config;
-use crate::streams_host::{GROUP, Host, minimal_heartbeat, config_without_delays, join, topology};
+use crate::streams_host::{GROUP, Host, config_without_delays, join, minimal_heartbeat, topology};
 use bytes::Bytes;
 use kafka_coordination::group::streams::{DescriptionEpochs, DescriptionEvent, StreamsHeartbeat};
 use kafka_coordination::group::{GroupCoordinator, GroupProtocol, GroupResponse, JoinGroup};

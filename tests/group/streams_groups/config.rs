@@ -2,7 +2,9 @@
 
 use super::{config, host};
 use crate::events::events;
-use crate::streams_host::{GROUP, Host, Thread, minimal_heartbeat, config_without_delays, join, topology};
+use crate::streams_host::{
+    GROUP, Host, Thread, config_without_delays, join, minimal_heartbeat, topology,
+};
 use kafka_coordination::group::assignor::AssignorError;
 use kafka_coordination::group::streams::assignor::{
     StickyTaskAssignor, TaskAssignment, TaskAssignor, TaskGroupSpec, TaskId,
@@ -147,7 +149,11 @@ fn rebalances_and_fenced_members_are_logged_with_their_reasons() {
     let logged = events(|| {
         host.heartbeat(&join("a", &topology)).unwrap();
         host.heartbeat(&minimal_heartbeat("a", 9)).unwrap_err();
-        host.heartbeat(&StreamsHeartbeat { shutdown_application: true, ..minimal_heartbeat("a", 2) }).unwrap();
+        host.heartbeat(&StreamsHeartbeat {
+            shutdown_application: true,
+            ..minimal_heartbeat("a", 2)
+        })
+        .unwrap();
         host.advance(45_000);
     });
     let mut logged = logged.iter().filter(|event| event.contains(GROUP));

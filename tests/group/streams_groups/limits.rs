@@ -1,7 +1,7 @@
 //! Resource limits of streams groups, and splitting a large group's records into batches.
 
 use super::{config, host};
-use crate::streams_host::{Host, Thread, minimal_heartbeat, config_without_delays, join, topology};
+use crate::streams_host::{Host, Thread, config_without_delays, join, minimal_heartbeat, topology};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::group::GroupLimit;
 use kafka_coordination::group::streams::{
@@ -26,8 +26,11 @@ fn assert_rejected(host: &mut Host, request: &StreamsHeartbeat<'_>, error: Strea
 #[test]
 fn limits_reject_new_groups_and_members_but_not_leaves() {
     let topology = topology(1);
-    let mut host =
-        Host::new(config(config_without_delays()).with_groups_max(1).with_members_max(2), &topology, 4);
+    let mut host = Host::new(
+        config(config_without_delays()).with_groups_max(1).with_members_max(2),
+        &topology,
+        4,
+    );
     let mut threads = ["a", "b"].map(|id| Thread::join(&mut host, &join(id, &topology)));
     assert_rejected(&mut host, &join("c", &topology), GroupLimit::Members { max: 2 }.into());
     let elsewhere = StreamsHeartbeat { group_id: "other", ..join("c", &topology) };
@@ -45,7 +48,8 @@ fn limits_reject_new_groups_and_members_but_not_leaves() {
 #[test]
 fn joins_get_a_retriable_error_while_replication_lags() {
     let topology = topology(1);
-    let mut host = Host::new(config(config_without_delays()).with_pending_bytes_max(1), &topology, 4);
+    let mut host =
+        Host::new(config(config_without_delays()).with_pending_bytes_max(1), &topology, 4);
     host.defers_appends = true;
     assert_eq!(host.send(&join("a", &topology)), None);
     let error = host.heartbeat(&join("b", &topology)).unwrap_err();
@@ -78,13 +82,15 @@ fn a_group_whose_topics_outgrow_the_memory_limit_keeps_its_tasks() {
 
 #[test]
 fn task_offsets_beyond_the_memory_limit_are_dropped() {
-    let mut host = Host::new(config(config_without_delays()).with_bytes_max(200_000), &topology(1), 4);
+    let mut host =
+        Host::new(config(config_without_delays()).with_bytes_max(200_000), &topology(1), 4);
     host.heartbeat(&join("a", &topology(1))).unwrap();
     let offsets =
         (0..10_000).map(|partition| TaskOffset { subtopology: "0", partition, offset: 1 });
     let offsets: Vec<_> = offsets.collect();
     for sent in [&offsets[..10], &offsets] {
-        host.heartbeat(&StreamsHeartbeat { task_offsets: Some(sent), ..minimal_heartbeat("a", 2) }).unwrap();
+        host.heartbeat(&StreamsHeartbeat { task_offsets: Some(sent), ..minimal_heartbeat("a", 2) })
+            .unwrap();
         assert_eq!(host.describe().members[0].task_offsets.len(), 10);
     }
 }
@@ -172,8 +178,8 @@ fn a_string_too_long_for_a_record_is_rejected() {
 fn long_ids_are_truncated_in_status_and_error_messages() {
     let (mut host, mut topology, long) = (host(), topology(1), "x".repeat(32_767));
     host.heartbeat(&join(&long, &topology)).unwrap();
-    let response =
-        host.heartbeat(&StreamsHeartbeat { shutdown_application: true, ..minimal_heartbeat(&long, 2) });
+    let response = host
+        .heartbeat(&StreamsHeartbeat { shutdown_application: true, ..minimal_heartbeat(&long, 2) });
     assert!(response.unwrap().status[0].detail.len() < 1_000);
     topology.subtopologies.push(Subtopology { id: long, ..Default::default() });
     let error = configure(&topology, |_| Some(1)).unwrap_err();
@@ -183,7 +189,8 @@ fn long_ids_are_truncated_in_status_and_error_messages() {
 #[test]
 fn a_target_that_exceeds_a_batch_is_split_and_any_part_of_it_loads() {
     let topology = topology(2);
-    let config = config(config_without_delays().with_standby_replicas(1, 2)).with_batch_max_bytes(900);
+    let config =
+        config(config_without_delays().with_standby_replicas(1, 2)).with_batch_max_bytes(900);
     let mut host = Host::new(config, &topology, 24);
     let ids: Vec<_> = (0..8).map(|member| format!("member-{member}")).collect();
     let mut threads: Vec<_> =

@@ -1,7 +1,9 @@
 //! Retried, lost and rejected requests, and logs with missing records.
 
 use super::{config, host};
-use crate::streams_host::{GROUP, Host, Thread, minimal_heartbeat, config_without_delays, join, topology};
+use crate::streams_host::{
+    GROUP, Host, Thread, config_without_delays, join, minimal_heartbeat, topology,
+};
 use kafka_coordination::group::GroupCoordinator;
 use kafka_coordination::group::assignor::AssignorError;
 use kafka_coordination::group::streams::assignor::{TaskAssignment, TaskAssignor, TaskGroupSpec};
@@ -42,7 +44,8 @@ fn a_static_member_may_repeat_its_join() {
 #[test]
 fn every_response_of_a_rebalance_may_be_lost_twice() {
     let topology = topology(2);
-    let mut host = Host::new(config(config_without_delays().with_standby_replicas(1, 2)), &topology, 3);
+    let mut host =
+        Host::new(config(config_without_delays().with_standby_replicas(1, 2)), &topology, 3);
     let mut threads = Vec::new();
     for id in ["a", "b", "c"] {
         host.heartbeat(&join(id, &topology)).unwrap();
@@ -107,11 +110,13 @@ impl TaskAssignor for Failing {
 #[test]
 fn a_rejected_heartbeat_stores_neither_task_offsets_nor_a_shutdown_request() {
     let assignors = vec![Arc::new(assignor::StickyTaskAssignor) as _, Arc::new(Failing) as _];
-    let mut host = Host::new(config(config_without_delays().with_assignors(assignors)), &topology(1), 4);
+    let mut host =
+        Host::new(config(config_without_delays().with_assignors(assignors)), &topology(1), 4);
     host.heartbeat(&join("a", &topology(1))).unwrap();
     let [known, rejected] =
         [1, 2].map(|offset| [TaskOffset { subtopology: "0", partition: 0, offset }]);
-    host.heartbeat(&StreamsHeartbeat { task_offsets: Some(&known), ..minimal_heartbeat("a", 2) }).unwrap();
+    host.heartbeat(&StreamsHeartbeat { task_offsets: Some(&known), ..minimal_heartbeat("a", 2) })
+        .unwrap();
     let mut settings = StreamsSettings::default();
     settings.assignor = Some("failing".into());
     host.groups.configure_streams(GROUP, settings);
@@ -170,8 +175,11 @@ fn a_shutdown_request_survives_a_rollback_through_an_empty_group() {
 #[test]
 fn a_deletion_cancels_the_initial_delay_even_if_it_is_rolled_back() {
     let topology = topology(1);
-    let mut host =
-        Host::new(config(config_without_delays().with_initial_rebalance_delay_ms(3_000)), &topology, 4);
+    let mut host = Host::new(
+        config(config_without_delays().with_initial_rebalance_delay_ms(3_000)),
+        &topology,
+        4,
+    );
     let delay = |host: &mut Host| host.groups.inspect().streams_groups().next().unwrap().1.delay;
     host.heartbeat(&join("a", &topology)).unwrap();
     host.defers_appends = true;
@@ -194,7 +202,10 @@ fn a_group_that_has_lost_its_topology_gets_it_from_the_next_join() {
     host.reload();
     let group = host.describe();
     assert_eq!((group.state, group.topology.epoch), (StreamsGroupState::NotReady, -1));
-    assert_eq!(host.heartbeat(&minimal_heartbeat("a", thread.epoch)), Err(StreamsGroupError::Failed));
+    assert_eq!(
+        host.heartbeat(&minimal_heartbeat("a", thread.epoch)),
+        Err(StreamsGroupError::Failed)
+    );
     thread = Thread::join(&mut host, &join("a", &topology(1)));
     assert_eq!((thread.tasks.active.len(), host.describe().state), (4, StreamsGroupState::Stable));
 }

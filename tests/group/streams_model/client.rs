@@ -68,11 +68,22 @@ impl Client {
     pub(super) fn restart(&mut self, serial: u64, process: u8) {
         let process_id = format!("p{process}");
         let is_other = !self.process_id.is_empty() && self.process_id != process_id;
-        let has_changed_process = self.has_changed_process || self.instance_id.is_some() && is_other;
-        let member_id =
-            if has_changed_process { format!("m{serial}") } else { format!("m{serial}@{process_id}") };
+        let has_changed_process =
+            self.has_changed_process || self.instance_id.is_some() && is_other;
+        let member_id = if has_changed_process {
+            format!("m{serial}")
+        } else {
+            format!("m{serial}@{process_id}")
+        };
         let (group_id, instance_id) = (self.group_id, self.instance_id);
-        *self = Self { group_id, instance_id, member_id, process_id, has_changed_process, ..Self::default() };
+        *self = Self {
+            group_id,
+            instance_id,
+            member_id,
+            process_id,
+            has_changed_process,
+            ..Self::default()
+        };
         self.endpoint_epoch = -1;
     }
 

@@ -1,6 +1,6 @@
 //! Executes a replica's effects, and checks its invariants.
 
-use super::{Host, Completion, SentRequest, observe};
+use super::{Completion, Host, SentRequest, observe};
 use kafka_coordination::kraft::inside::EpochState;
 use kafka_coordination::kraft::message::{Answer, Node, Request};
 use kafka_coordination::kraft::voters::Endpoints;
@@ -56,7 +56,9 @@ impl Host<'_> {
                 );
                 self.reported_high_watermark = offset;
             }
-            ReplicaEffect::InstallSnapshot(id) => self.completions.push_back(Completion::Installed(id)),
+            ReplicaEffect::InstallSnapshot(id) => {
+                self.completions.push_back(Completion::Installed(id))
+            }
             ReplicaEffect::Deliver { from, to } => {
                 assert!(
                     self.applied.is_none_or(|next| from == next) && from < to,
@@ -140,7 +142,10 @@ impl Host<'_> {
         };
         let disk = self.disk.election.as_ref();
         let durable = disk.map(|disk| (disk.epoch(), disk.leader_id()));
-        assert!(epoch_and_leader.is_none() || epoch_and_leader == durable, "{reply:?}, and {disk:?} is durable");
+        assert!(
+            epoch_and_leader.is_none() || epoch_and_leader == durable,
+            "{reply:?}, and {disk:?} is durable"
+        );
     }
 
     pub(super) fn check(&mut self) {
@@ -250,6 +255,10 @@ impl Host<'_> {
             self.check();
         }
         let is_aborted = self.replica.fatal().is_some() || self.now.as_millis() > i64::MAX / 2;
-        assert!(is_aborted || self.pending_requests.is_empty(), "no response: {:?}", self.pending_requests);
+        assert!(
+            is_aborted || self.pending_requests.is_empty(),
+            "no response: {:?}",
+            self.pending_requests
+        );
     }
 }

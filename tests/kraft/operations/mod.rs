@@ -200,14 +200,21 @@ impl<'a> Host<'a> {
             if next.is_none_or(|next| next > self.now) || self.now.as_millis() == i64::MAX {
                 break;
             }
-            assert!(call < MAX_CALLS_AT_ONCE, "the replica spins: {:?}", self.replica.inspect().state());
+            assert!(
+                call < MAX_CALLS_AT_ONCE,
+                "the replica spins: {:?}",
+                self.replica.inspect().state()
+            );
         }
         // A replica that is not the only voter always has a deadline.
         let state = self.replica.inspect().state();
         let may_idle = self.replica.fatal().is_some()
             || self.is_stopped
             || self.replica.inspect().is_only_voter(self.replica.latest_voters())
-            || self.completions.iter().any(|completion| !matches!(completion, Completion::Applied(_)));
+            || self
+                .completions
+                .iter()
+                .any(|completion| !matches!(completion, Completion::Applied(_)));
         assert!(may_idle || self.replica.next_deadline().is_some(), "no deadline: {state:?}");
     }
 

@@ -302,7 +302,8 @@ fn ps_14_a_transaction_starts_with_the_guard_of_the_pending_verification() {
     after_each_step(|| {
         let mut issued = BTreeSet::new();
         move |driver, step| {
-            if let StepOutcome::Verified { producer, response: Ok(Some(guard)), .. } = step.outcome {
+            if let StepOutcome::Verified { producer, response: Ok(Some(guard)), .. } = step.outcome
+            {
                 let is_new = step.before.next_guard != step.after.next_guard;
                 prop_assert_eq!(
                     issued.insert(guard.number()),

@@ -283,7 +283,8 @@ impl Oracle {
             let is_above = if pending.lowest < 0 {
                 true
             } else {
-                let ahead = (i64::from(base_sequence) - i64::from(pending.lowest)).rem_euclid(SEQUENCE_MODULUS);
+                let ahead = (i64::from(base_sequence) - i64::from(pending.lowest))
+                    .rem_euclid(SEQUENCE_MODULUS);
                 ahead > 0 && ahead < SEQUENCE_MODULUS / 2
             };
             if is_above {

@@ -179,7 +179,8 @@ fn later_versions_of_a_marker_are_read_as_the_known_one() {
 
 #[test]
 fn error_codes_match_kafka() {
-    let code = |hex, at, replacement: &[u8]| read(&altered(hex, at, replacement)).unwrap_err().code();
+    let code =
+        |hex, at, replacement: &[u8]| read(&altered(hex, at, replacement)).unwrap_err().code();
     assert_eq!(code(kafka::IDEMPOTENT, 16, &[1]), ErrorCode::InvalidRecord);
     assert_eq!(code(kafka::COMMIT, 69, &[5]), ErrorCode::UnknownServerError);
     let mut corrupt = bytes(kafka::COMMIT);

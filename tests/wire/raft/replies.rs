@@ -87,7 +87,9 @@ fn fetch_reply(version: i16, body: FetchedRecords<Option<ReadRecords>>) -> Reply
 #[test]
 fn fetch_responses_have_the_fields_of_their_version() {
     let none = Bytes::new();
-    assert_encodes(FETCH, kafka::FETCH_RESPONSE_EMPTY, &none, |version| fetch_reply(version, fetched()));
+    assert_encodes(FETCH, kafka::FETCH_RESPONSE_EMPTY, &none, |version| {
+        fetch_reply(version, fetched())
+    });
     assert_encodes(FETCH, kafka::FETCH_DIVERGING, &none, |version| {
         let diverging = Some(OffsetAndEpoch::new(6, 2));
         fetch_reply(version, FetchedRecords { diverging, ..fetched() })
@@ -103,7 +105,9 @@ fn fetch_responses_have_the_fields_of_their_version() {
     let batch = bytes(kafka::VALUES);
     let records =
         [batch.clone(), bytes(kafka::GZIP), bytes(kafka::CONTROL), batch.slice(..batch.len() - 1)];
-    assert_encodes(FETCH, kafka::FETCH_RESPONSE, &records.concat().into(), |version| fetch_reply(version, fetched()));
+    assert_encodes(FETCH, kafka::FETCH_RESPONSE, &records.concat().into(), |version| {
+        fetch_reply(version, fetched())
+    });
 }
 
 #[test]

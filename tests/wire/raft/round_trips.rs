@@ -58,7 +58,8 @@ fn request() -> impl Strategy<Value = Request> {
     let vote = (option::of(replica()), replica(), any::<i32>(), log_end(), any::<bool>());
     let begin = (option::of(replica()), any::<i32>(), any::<i32>(), endpoints());
     let end = (any::<i32>(), any::<i32>(), vec(replica(), 0..5), endpoints());
-    let fetch = (replica(), any::<i32>(), log_end(), any::<i32>(), any::<i32>(), high_watermark_strategy());
+    let fetch =
+        (replica(), any::<i32>(), log_end(), any::<i32>(), any::<i32>(), high_watermark_strategy());
     let snapshot = (replica(), any::<i32>(), log_end(), any::<i64>(), any::<i32>());
     prop_oneof![
         vote.prop_map(|(voter, candidate, epoch, log_end, is_pre_vote)| {
@@ -102,9 +103,11 @@ fn request() -> impl Strategy<Value = Request> {
 fn without_missing_fields(request: Request, version: i16) -> Request {
     let no_directory = |key: ReplicaKey| ReplicaKey::without_directory(key.id);
     match request {
-        Request::Vote(vote) if version == 0 => {
-            Request::Vote(VoteRequest { voter: None, candidate: no_directory(vote.candidate), ..vote })
-        }
+        Request::Vote(vote) if version == 0 => Request::Vote(VoteRequest {
+            voter: None,
+            candidate: no_directory(vote.candidate),
+            ..vote
+        }),
         Request::BeginQuorumEpoch(begin) if version == 0 => {
             let leader_endpoints = Endpoints::empty();
             Request::BeginQuorumEpoch(BeginQuorumEpochRequest {

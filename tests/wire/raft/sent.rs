@@ -91,7 +91,9 @@ fn fetch(high_watermark: KnownHighWatermark) -> Request {
 fn fetch_requests_equal_kafkas() {
     assert_encodes(1, kafka::FETCH, |_| fetch(KnownHighWatermark::At(9)));
     assert_encodes(1, kafka::FETCH_UNKNOWN_HIGH_WATERMARK, |_| fetch(KnownHighWatermark::Unknown));
-    assert_encodes(1, kafka::FETCH_WITHOUT_HIGH_WATERMARK, |_| fetch(KnownHighWatermark::Unsupported));
+    assert_encodes(1, kafka::FETCH_WITHOUT_HIGH_WATERMARK, |_| {
+        fetch(KnownHighWatermark::Unsupported)
+    });
     // No fetch is sent to a peer that lacks topic ids.
     let refused = encode_request(&fetch(KnownHighWatermark::Unknown), &SENDER, &peer(1, 12), 1);
     assert_eq!(refused.map_err(|error| error.code()), Err(ErrorCode::UnsupportedVersion));

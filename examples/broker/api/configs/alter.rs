@@ -84,7 +84,9 @@ pub(in crate::api) fn reject_invalid(request: RequestKind) -> Option<ResponseKin
                     .with_error_message(Some(reason.clone()))
             });
             Some(
-                IncrementalAlterConfigsResponse::default().with_responses(responses.collect()).into(),
+                IncrementalAlterConfigsResponse::default()
+                    .with_responses(responses.collect())
+                    .into(),
             )
         }
         RequestKind::AlterConfigs(request) => {

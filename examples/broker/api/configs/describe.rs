@@ -200,7 +200,8 @@ fn broker_synonyms(
     let is_set = defaults.overrides(definition).next().is_some();
     let is_listed = |(other, _): &(&str, &str)| is_set || name.is_none_or(|name| name == *other);
     let default_synonym = definition.default_synonym.filter(is_listed);
-    let default_synonym = default_synonym.map(|(name, value)| synonym(name, value.to_owned(), Source::Default));
+    let default_synonym =
+        default_synonym.map(|(name, value)| synonym(name, value.to_owned(), Source::Default));
     overrides.chain(default_synonym)
 }
 

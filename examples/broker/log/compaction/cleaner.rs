@@ -42,7 +42,9 @@ impl Cleaner {
         match self.filter(batch, may_discard) {
             Ok(Some(retained)) => Some(retained),
             Ok(None) if !is_last && !self.is_last_of_producer(batch) => None,
-            Ok(None) if batch.header().count > 0 => Some(Cow::Owned(without_records(batch.bytes()))),
+            Ok(None) if batch.header().count > 0 => {
+                Some(Cow::Owned(without_records(batch.bytes())))
+            }
             Ok(None) | Err(_) => Some(Cow::Borrowed(batch.bytes())),
         }
     }

@@ -30,7 +30,7 @@ use kafka_coordination::Timestamp;
 use kafka_coordination::broker::AbortedTransaction;
 use kafka_coordination::producer::RecordBatch;
 use offset_map::OffsetMap;
-use plan::{SegmentGroup, Plan};
+use plan::{Plan, SegmentGroup};
 use std::borrow::Cow;
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::io;
@@ -150,7 +150,11 @@ impl Pass {
 
     /// Swaps in `first_group`, which is already rewritten, then rewrites and swaps in all remaining
     /// groups. Returns the new first dirty offset.
-    fn finish(mut self, log: &Mutex<Log>, first_group: io::Result<Option<RewrittenGroup>>) -> io::Result<i64> {
+    fn finish(
+        mut self,
+        log: &Mutex<Log>,
+        first_group: io::Result<Option<RewrittenGroup>>,
+    ) -> io::Result<i64> {
         let mut next = first_group.transpose().or_else(|| self.rewrite_next().transpose());
         let mut locked = lock(log);
         while !locked.local.is_closed

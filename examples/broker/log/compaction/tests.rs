@@ -8,12 +8,12 @@ use crate::log::{Compaction, LogConfig, LogResources};
 use crate::self_test::client;
 use crate::storage::disk::injection;
 use crate::sync::lock;
+use fixture::{
+    Append, DELETE_RETENTION_MS, Fixture, KEYS, NON_IDEMPOTENT, PRODUCERS, RETENTION_MS, Step,
+    TRANSACTIONAL, Value, config, read,
+};
 use proptest::prelude::*;
 use std::sync::Arc;
-use fixture::{
-    DELETE_RETENTION_MS, KEYS, NON_IDEMPOTENT, PRODUCERS, RETENTION_MS, Append, Step, TRANSACTIONAL,
-    Value, Fixture, config, read,
-};
 
 /// Generates client operations and time-based retention.
 fn client_step() -> impl Strategy<Value = Step> {

@@ -1,8 +1,8 @@
 //! Unit tests of logs: the in-memory batches, and crash recovery.
 
 mod batches;
-mod crash;
 mod corruption;
+mod crash;
 #[cfg(target_os = "linux")]
 mod disk;
 pub(crate) mod leader;

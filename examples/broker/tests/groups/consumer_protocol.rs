@@ -35,11 +35,7 @@ pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
     reconcile([&mut one], |counts| counts == [9]).await?;
     checks.equal(one.count(), 9, "the remaining member gets all partitions");
     checks.equal(one.leave().await?, 0, "the last member leaves");
-    checks.equal(
-        one.heartbeat().await?,
-        25,
-        "a heartbeat after leaving gets UNKNOWN_MEMBER_ID",
-    );
+    checks.equal(one.heartbeat().await?, 25, "a heartbeat after leaving gets UNKNOWN_MEMBER_ID");
     regexes(checks, test_broker, &mut client).await
 }
 
@@ -116,7 +112,13 @@ async fn topic_changes(
         (before.epochs, before.comparisons),
         "a topic without subscribers triggers no metadata comparison",
     );
-    test_broker.broker.source.local().unwrap().bump_partition_epochs(topic.id).map_err(ErrorCode::name)?;
+    test_broker
+        .broker
+        .source
+        .local()
+        .unwrap()
+        .bump_partition_epochs(topic.id)
+        .map_err(ErrorCode::name)?;
     heartbeat(&mut members).await?;
     let now = counts();
     checks.equal(
@@ -177,7 +179,11 @@ async fn offsets(
     let epoch = member.epoch;
     for (epoch, codes, what) in [
         (epoch, (0, 0), "a member commits offsets and reads them"),
-        (epoch - 1, (0, 113), "with a stale epoch it can commit its partitions, but not fetch: 0, 113"),
+        (
+            epoch - 1,
+            (0, 113),
+            "with a stale epoch it can commit its partitions, but not fetch: 0, 113",
+        ),
         (-1, (25, 25), "an unknown member does neither: 25"),
     ] {
         checks.equal(member.commit_and_fetch(topic, epoch).await?, codes, what);

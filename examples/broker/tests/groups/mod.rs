@@ -3,9 +3,9 @@
 mod consumer;
 mod consumer_protocol;
 mod offsets;
+mod persistence;
 mod resource_limits;
 mod samples;
-mod persistence;
 mod streams;
 mod versions;
 

@@ -29,7 +29,11 @@ pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
             format_args!("OffsetCommit {version} without members: stored, too long, no partition"),
         );
         let read = read(&mut client, 9, Some(&topic)).await?;
-        checks.equal(read, vec![(0, offset, 0), (1, -1, 0)], "OffsetFetch returns the committed offset");
+        checks.equal(
+            read,
+            vec![(0, offset, 0), (1, -1, 0)],
+            "OffsetFetch returns the committed offset",
+        );
     }
     for version in 1..=9 {
         let some = read(&mut client, version, Some(&topic)).await?;

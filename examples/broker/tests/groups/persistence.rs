@@ -41,7 +41,8 @@ pub(super) async fn check(checks: &mut Checks) -> Result<(), Failure> {
     reconcile([&mut consumer], |counts| counts == [2]).await?;
     consumer.commit_and_fetch(&topic, consumer.epoch).await?;
 
-    let mut producer = TransactionalProducer::init(test_broker.address, "stored", MINUTE_MS).await?;
+    let mut producer =
+        TransactionalProducer::init(test_broker.address, "stored", MINUTE_MS).await?;
     let error_code = producer.commit_offset(TXN_GROUP, &topic, 7).await?;
     checks.equal(error_code, 0, "an offset is committed in a transaction");
     checks.equal(
@@ -61,8 +62,16 @@ pub(super) async fn check(checks: &mut Checks) -> Result<(), Failure> {
     let epoch = consumer.epoch;
     consumer.reconnect(test_broker.address).await?;
     checks.equal(consumer.heartbeat().await?, 0, "a KIP-848 member survives a crash");
-    checks.equal((consumer.epoch, consumer.count()), (epoch, 2), "it keeps its epoch and assignment");
-    checks.equal(fetch_offset(&mut client, "stored-next", &topic, false).await?, (7, 0), "and its offsets");
+    checks.equal(
+        (consumer.epoch, consumer.count()),
+        (epoch, 2),
+        "it keeps its epoch and assignment",
+    );
+    checks.equal(
+        fetch_offset(&mut client, "stored-next", &topic, false).await?,
+        (7, 0),
+        "and its offsets",
+    );
 
     producer.reconnect(test_broker.address).await?;
     checks.equal(producer.end(true).await?, 0, "the transaction is committed");

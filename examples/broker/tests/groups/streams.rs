@@ -31,7 +31,11 @@ pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
     let changelog = topics.by_name("words-changelog").ok_or("there is no changelog")?;
     let policy = changelog.config.overrides().get("cleanup.policy").map(String::as_str);
     let created = (changelog.partition_count(), policy);
-    checks.equal(created, (3, Some("compact")), "the broker creates the changelog with its configs");
+    checks.equal(
+        created,
+        (3, Some("compact")),
+        "the broker creates the changelog with its configs",
+    );
     let reason = b"; Creation failed: replicated-changelog (";
     let failed = until(client, || heartbeat("replicated", 0, 3), |it| has(it, reason)).await;
     checks.that(failed.is_ok(), "an application learns why its changelog is not created");

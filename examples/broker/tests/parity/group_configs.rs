@@ -24,7 +24,8 @@ async fn set_heartbeat(client: &mut Client, value: Option<&'static str>) {
 /// The value and source of the group's heartbeat interval config, and the interval that a member
 /// gets.
 async fn heartbeat(client: &mut Client, group: &'static str) -> (String, i8, i32) {
-    let (value, source) = describe_config(client, 4, GROUP, group, HEARTBEAT).await.unwrap().unwrap();
+    let (value, source) =
+        describe_config(client, 4, GROUP, group, HEARTBEAT).await.unwrap().unwrap();
     (value, source, client.call(1, &join(group)).await.unwrap().heartbeat_interval_ms)
 }
 

@@ -189,7 +189,8 @@ async fn a_marker_for_an_unknown_partition_of_the_offsets_topic_is_rejected() {
 #[tokio::test]
 async fn a_client_may_not_add_an_internal_topic_to_its_transaction() {
     let (test_broker, _) = start_with(Args::default()).await;
-    let mut producer = TransactionalProducer::init(test_broker.address, "id", 60_000).await.unwrap();
+    let mut producer =
+        TransactionalProducer::init(test_broker.address, "id", 60_000).await.unwrap();
     for name in [TRANSACTION_STATE_TOPIC, OFFSETS_TOPIC] {
         let topic = TestTopic { id: TopicId::ZERO, name: string(name) };
         assert_eq!(producer.add(&topic, 0).await.unwrap(), 29, "{name}");

@@ -88,7 +88,8 @@ async fn a_transaction_spans_two_brokers_and_a_failover_of_its_coordinators() {
         let addresses = [0, 1].map(|id| cluster.nodes[id].address);
 
         // Broker 0 asks the transaction coordinator on broker 1 to add the two partitions it leads.
-        let producer = TransactionalProducer::init(addresses[1], "t", 10 * MINUTE_MS).await.unwrap();
+        let producer =
+            TransactionalProducer::init(addresses[1], "t", 10 * MINUTE_MS).await.unwrap();
         let mut producer = producer.with_transaction_v2();
         producer.reconnect(addresses[0]).await.unwrap();
         assert_eq!(producer.write(&topic, 0).await.unwrap(), (0, 0));
@@ -132,7 +133,8 @@ async fn a_produce_that_waits_for_its_coordinator_holds_no_decoder_permit() {
     assert_eq!(broker.limits.decompression_permits(), 1);
     let block = ProducerIdBlock::new(0, ProducerIdBlock::LENGTH).ok();
     cluster.nodes[1].quorum().producer_ids.handle_allocation_response(block);
-    let producer = TransactionalProducer::init(cluster.nodes[1].address, "t", MINUTE_MS).await.unwrap();
+    let producer =
+        TransactionalProducer::init(cluster.nodes[1].address, "t", MINUTE_MS).await.unwrap();
     let mut producer = producer.with_transaction_v2();
 
     // The coordinator's partition gets an in-sync follower that does not fetch yet.

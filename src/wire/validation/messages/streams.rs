@@ -1,13 +1,14 @@
 //! Streams groups. `kafka-protocol` has no types for these messages.
 
+use crate::wire::streams::StreamsApi;
 use crate::wire::validation::schema::FieldKind::{self, Array, Option, String, Struct};
 use crate::wire::validation::schema::{
     BOOLEAN, Field, INT8, INT16, INT32, INT64, Message, UINT16, streams_request,
 };
-use crate::wire::streams::StreamsApi;
 
 /// The streams group requests, sorted by API key.
-pub(in crate::wire::validation) const REQUESTS: &[Message] = &[HEARTBEAT, DESCRIBE, DESCRIPTION_UPDATE];
+pub(in crate::wire::validation) const REQUESTS: &[Message] =
+    &[HEARTBEAT, DESCRIBE, DESCRIPTION_UPDATE];
 
 const STRINGS: FieldKind = Array(&String);
 

@@ -268,7 +268,9 @@ impl Model {
             .iter()
             .zip(included)
             .filter(|&(_, included)| included)
-            .map(|((key, read_result), _)| (key.id, Some(key.name.as_str()), key.partition, read_result))
+            .map(|((key, read_result), _)| {
+                (key.id, Some(key.name.as_str()), key.partition, read_result)
+            })
             .collect();
         4 + encode(context.version, 0, 0, &included_partitions).len() as u64
     }
@@ -291,7 +293,9 @@ impl Model {
         match &context.body {
             Body::Error(error) => response.error = *error,
             Body::Sessionless(_) => {}
-            Body::Full(builder) => self.create(builder, read_results, offered_id, now, &mut response),
+            Body::Full(builder) => {
+                self.create(builder, read_results, offered_id, now, &mut response)
+            }
             Body::Incremental(session, epoch) => {
                 let session = session.borrow();
                 response.session_id = session.id;

@@ -143,10 +143,14 @@ impl BrokerState {
                 marks.into_iter().flatten().collect()
             }
             Event::LastStable(topic, partition, _) => {
-                of_log(topic, partition, Rule::LastStableOffset, Change::LastStableOffset).into_iter().collect()
+                of_log(topic, partition, Rule::LastStableOffset, Change::LastStableOffset)
+                    .into_iter()
+                    .collect()
             }
             Event::LogStart(topic, partition, _, _) => {
-                of_log(topic, partition, Rule::LogStartOffset, Change::LogStartOffset).into_iter().collect()
+                of_log(topic, partition, Rule::LogStartOffset, Change::LogStartOffset)
+                    .into_iter()
+                    .collect()
             }
             Event::Truncate(topic, partition, _) => {
                 of_log(topic, partition, Rule::Truncation, Change::Truncated).into_iter().collect()
@@ -169,7 +173,9 @@ impl BrokerState {
             }
             Event::TopicAcl(..) | Event::FollowerAcl(_) => vec![of_all(Rule::AclChange)],
             Event::InSync(topic, partition, _, _) => {
-                of_log(topic, partition, Rule::FollowerState, Change::FollowerState).into_iter().collect()
+                of_log(topic, partition, Rule::FollowerState, Change::FollowerState)
+                    .into_iter()
+                    .collect()
             }
             Event::BrokerEpoch(_) => {
                 let logs = self.logs.iter();
@@ -181,7 +187,9 @@ impl BrokerState {
                 marks.collect()
             }
             Event::PreferredReplica(topic, partition, _) => {
-                of_log(topic, partition, Rule::ReplicaSelection, Change::ReplicaSelection).into_iter().collect()
+                of_log(topic, partition, Rule::ReplicaSelection, Change::ReplicaSelection)
+                    .into_iter()
+                    .collect()
             }
             // No mark is needed: a partition whose data was withheld is visited again anyway.
             Event::Throttle(..) | Event::RemoteReady(..) => Vec::new(),

@@ -2,6 +2,7 @@
 //! fetch, and the `tracked` cache only those that may have changed. Their observable behaviour must
 //! be equal.
 
+use super::broker_state::{BrokerState, Event};
 use super::fetcher::{
     End, FETCHERS, FetchPlan, Fetcher, Operation, TimedOperation, key, offset, params,
 };
@@ -9,7 +10,6 @@ use super::log::{FOLLOWERS, FollowerProgress, Log};
 use super::progress::Progress;
 use super::read::{FetchOrigin, Outcome, ReadPass};
 use super::rule::Rule;
-use super::broker_state::{Event, BrokerState};
 use crate::model::driver::visit;
 use crate::model::read_result::ReadResult;
 use crate::model::request::{Key, Request};
@@ -317,7 +317,8 @@ impl CachePair {
     }
 
     fn read(&mut self, waiting: &DelayedFetch) -> (ReadPass, ReadPass) {
-        let (broker_state, origin, max_bytes) = (&self.broker_state, waiting.origin, waiting.max_bytes);
+        let (broker_state, origin, max_bytes) =
+            (&self.broker_state, waiting.origin, waiting.max_bytes);
         let full = self.full.read(broker_state, origin, &waiting.full, max_bytes);
         let tracked = self.tracked.read(broker_state, origin, &waiting.tracked, max_bytes);
         for outcome in &tracked.outcomes {
@@ -346,14 +347,20 @@ impl CachePair {
             let candidates = outcomes.filter(|outcome| {
                 let offset = outcome.visited.params.fetch_offset;
                 let has_reached_hwm = offset >= outcome.read_result.high_watermark;
-                outcome.revisit.is_out_of_sync && outcome.leader_log_end.is_some() && has_reached_hwm
+                outcome.revisit.is_out_of_sync
+                    && outcome.leader_log_end.is_some()
+                    && has_reached_hwm
             });
             candidates.map(|outcome| outcome.visited.key.clone()).collect()
         };
         equal("ISR candidates", &candidates(&passes.0), &candidates(&passes.1))
     }
 
-    fn can_complete(waiting: &DelayedFetch, passes: &(ReadPass, ReadPass), waits: bool) -> Result<bool, String> {
+    fn can_complete(
+        waiting: &DelayedFetch,
+        passes: &(ReadPass, ReadPass),
+        waits: bool,
+    ) -> Result<bool, String> {
         let due = |pass: &ReadPass, context: &FetchContext| {
             pass.can_complete(context.partition_count(), waiting.min_bytes, waits)
         };
@@ -363,7 +370,12 @@ impl CachePair {
     }
 
     /// Completes a fetch on both caches, and compares the responses and their sizes.
-    fn complete(&mut self, waiting: DelayedFetch, passes: &(ReadPass, ReadPass), end: End) -> Comparison {
+    fn complete(
+        &mut self,
+        waiting: DelayedFetch,
+        passes: &(ReadPass, ReadPass),
+        end: End,
+    ) -> Comparison {
         let now = self.now();
         let DelayedFetch { full, tracked, .. } = waiting;
         let kind = full.kind();
@@ -602,7 +614,9 @@ impl CachePair {
             let read = reads.iter().find(|(key, _)| matches_key(session, it, key));
             let Some((_, read)) = read else { return false };
             match retention(it.reported, read) {
-                Some(Retention::Data) => rule == Some(Rule::RecordsReturned) && !read.is_revisited(),
+                Some(Retention::Data) => {
+                    rule == Some(Rule::RecordsReturned) && !read.is_revisited()
+                }
                 Some(Retention::Error) => rule == Some(Rule::ErrorResponse),
                 Some(Retention::Redirect) => rule == Some(Rule::Redirect),
                 None => rule == Some(Rule::MarkedAfterVisit),
@@ -660,7 +674,8 @@ impl Side {
             return (self.cache.throttle(context, 100), Vec::new(), Vec::new());
         }
         let response = self.cache.finish(context, &mut reads, &mut self.random, now);
-        let included_partitions = reads.iter().zip(&outcomes).filter(|(read, _)| read.is_included());
+        let included_partitions =
+            reads.iter().zip(&outcomes).filter(|(read, _)| read.is_included());
         let included_partitions = included_partitions.map(|(_, outcome)| {
             let next = (outcome.records > 0)
                 .then(|| outcome.visited.params.fetch_offset + outcome.records);

@@ -1,8 +1,8 @@
 //! The fetchers of the simulated broker, and their requests.
 
+use super::broker_state::{BrokerState, Event, FEW_TOPICS, PARTITIONS, TOPICS, event};
 use super::log::FOLLOWERS;
 use super::read::FetchOrigin;
-use super::broker_state::{Event, FEW_TOPICS, PARTITIONS, TOPICS, BrokerState, event};
 use crate::model::request::Key;
 use kafka_coordination::TopicId;
 use kafka_coordination::fetch::{FetchMetadata, FetchParams, FetcherKind, Profile};
@@ -188,7 +188,12 @@ pub(crate) fn key(broker_state: &BrokerState, topic: usize, partition: i32) -> K
 }
 
 /// The parameters of a partition that a request lists.
-pub(crate) fn params(broker_state: &BrokerState, key: &Key, offset: i64, plan: &PartitionPlan) -> FetchParams {
+pub(crate) fn params(
+    broker_state: &BrokerState,
+    key: &Key,
+    offset: i64,
+    plan: &PartitionPlan,
+) -> FetchParams {
     let log = broker_state.logs.get(&(key.name.clone(), key.partition));
     let epoch = log.map_or(0, |log| log.leader_epoch);
     FetchParams {
@@ -201,7 +206,12 @@ pub(crate) fn params(broker_state: &BrokerState, key: &Key, offset: i64, plan: &
 }
 
 /// Resolves an `OffsetPlan` to a fetch offset.
-pub(crate) fn offset(broker_state: &BrokerState, fetcher: &Fetcher, key: &Key, plan: OffsetPlan) -> i64 {
+pub(crate) fn offset(
+    broker_state: &BrokerState,
+    fetcher: &Fetcher,
+    key: &Key,
+    plan: OffsetPlan,
+) -> i64 {
     let known = fetcher.offset_of(key).unwrap_or(0);
     let Some(log) = broker_state.logs.get(&(key.name.clone(), key.partition)) else { return known };
     match plan {

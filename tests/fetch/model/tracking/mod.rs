@@ -1,6 +1,7 @@
 //! Invariant FS-25: a cache with change tracking gives the same responses as one that visits
 //! (reads) all partitions in each fetch.
 
+mod broker_state;
 mod cache_pair;
 #[cfg(test)]
 mod disabled_rules;
@@ -13,9 +14,8 @@ mod progress;
 mod quiet;
 mod read;
 mod rule;
-mod broker_state;
 
+pub(crate) use broker_state::{FEW_TOPICS, TOPICS};
 pub(crate) use cache_pair::CachePair;
 #[cfg(test)]
 pub(crate) use fetcher::operations;
-pub(crate) use broker_state::{FEW_TOPICS, TOPICS};

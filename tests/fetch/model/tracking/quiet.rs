@@ -29,7 +29,8 @@ impl Session {
             Self { cache: FetchCache::new(config), metadata: FetchMetadata::INITIAL, now: 0 };
         let context = session.begin(&[0, 1]);
         session.visit(&context);
-        let session_id = session.finish(context, &[(0, ReadResult::ok(5, 0)), (1, ReadResult::ok(5, 0))]);
+        let session_id =
+            session.finish(context, &[(0, ReadResult::ok(5, 0)), (1, ReadResult::ok(5, 0))]);
         session.metadata = FetchMetadata::new_incremental(session_id);
         session
     }

@@ -1,8 +1,8 @@
 //! How a broker reads the partitions that a context visits: the checks before the read, the read,
 //! and the byte limit of the whole response.
 
+use super::broker_state::{BrokerState, PARTITIONS};
 use super::log::{Log, Throttled};
-use super::broker_state::{PARTITIONS, BrokerState};
 use crate::model::driver::Visited;
 use crate::model::read_result::ReadResult;
 use kafka_coordination::ErrorCode;
@@ -186,7 +186,12 @@ impl ReadPass {
     }
 
     /// Whether the fetch completes now, given the number of its partitions.
-    pub(crate) const fn can_complete(&self, partitions: usize, min_bytes: i64, waits: bool) -> bool {
+    pub(crate) const fn can_complete(
+        &self,
+        partitions: usize,
+        min_bytes: i64,
+        waits: bool,
+    ) -> bool {
         let nothing_to_read = partitions == self.rejected;
         !self.is_remote_pending
             && (!waits || nothing_to_read || self.bytes >= min_bytes || self.completes_at_once)
@@ -208,7 +213,11 @@ impl Budget {
 }
 
 /// Returns the error of a partition that fails authorization or is not in the metadata.
-fn precheck_error(broker_state: &BrokerState, origin: FetchOrigin, visited: &Visited) -> Option<ErrorCode> {
+fn precheck_error(
+    broker_state: &BrokerState,
+    origin: FetchOrigin,
+    visited: &Visited,
+) -> Option<ErrorCode> {
     let name = &visited.key.name;
     match origin {
         FetchOrigin::Follower { .. } if !broker_state.followers_are_authorised => {

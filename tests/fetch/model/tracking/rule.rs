@@ -51,6 +51,14 @@ impl Rule {
     /// Whether the cache implements the rule, and not its host. To disable such a rule, its marks
     /// are removed from the exported state, which is then re-imported.
     pub(crate) const fn is_implemented_by_cache(self) -> bool {
-        matches!(self, Self::ListedInRequest | Self::RecordsReturned | Self::ErrorResponse | Self::Redirect | Self::MarkedAfterVisit | Self::Nothing)
+        matches!(
+            self,
+            Self::ListedInRequest
+                | Self::RecordsReturned
+                | Self::ErrorResponse
+                | Self::Redirect
+                | Self::MarkedAfterVisit
+                | Self::Nothing
+        )
     }
 }

@@ -169,7 +169,11 @@ impl World {
     }
 
     /// Calls the coordinator, collects its effects, and checks the resulting groups.
-    fn call(&mut self, mut call: Call, invoke: impl FnOnce(&mut GroupCoordinator, &mut GroupEnv<'_>)) {
+    fn call(
+        &mut self,
+        mut call: Call,
+        invoke: impl FnOnce(&mut GroupCoordinator, &mut GroupEnv<'_>),
+    ) {
         let before = self.snapshots();
         (call.now, call.delay_ms, call.is_late) = (self.now, DELAY_MS.into(), self.is_late);
         let env = &mut GroupEnv {
@@ -211,7 +215,8 @@ impl World {
     /// log.
     fn check_requests(&self, groups: &BTreeMap<String, Snapshot>, has_writes: bool) {
         let members = groups.values().flat_map(|group| &group.members);
-        let awaiting: BTreeSet<u64> = members.filter_map(|member| member.awaiting_request).collect();
+        let awaiting: BTreeSet<u64> =
+            members.filter_map(|member| member.awaiting_request).collect();
         for (request, (_, requested)) in &self.sent_requests {
             let may_wait = match requested {
                 RequestType::Join | RequestType::Sync => awaiting.contains(request),
@@ -228,13 +233,18 @@ impl World {
     pub(crate) fn apply_op(&mut self, op: Op) {
         let client = |client_index: u8| usize::from(client_index) % CLIENTS;
         match op {
-            Op::NextRequest(client_index) if self.clients[client(client_index)].waits_for.is_none() => self.send_next_request(client(client_index)),
+            Op::NextRequest(client_index)
+                if self.clients[client(client_index)].waits_for.is_none() =>
+            {
+                self.send_next_request(client(client_index))
+            }
             Op::NextRequest(_) => {}
             Op::Retry(client_index) => self.send_next_request(client(client_index)),
             Op::Restart(client_index) => {
                 let client_index = client(client_index);
                 let Client { protocols, syncs, joins, .. } = self.clients[client_index];
-                self.clients[client_index] = Client { protocols, syncs, joins, ..Client::default() };
+                self.clients[client_index] =
+                    Client { protocols, syncs, joins, ..Client::default() };
             }
             Op::ChangeProtocols(client_index, to) => {
                 let client = &mut self.clients[client(client_index)];
@@ -242,7 +252,9 @@ impl World {
                 client.has_synced = false;
             }
             Op::Leave(client_index) => self.leave(client(client_index)),
-            Op::InvalidRequest(client_index, kind) => self.invalid_request(client(client_index), kind),
+            Op::InvalidRequest(client_index, kind) => {
+                self.invalid_request(client(client_index), kind)
+            }
             Op::AdvanceClock(ms) if ms < 0 => self.now += i64::from(ms),
             Op::AdvanceClock(ms) => self.advance(ms.into()),
             Op::FireTimersLate(ms) => {
@@ -290,11 +302,13 @@ impl World {
         if self.fault == Fault::StaticMemberNeverExpires {
             self.heartbeat_static_members();
         }
-        while let Some(due) = self.coordinator.next_deadline().filter(|due| due.as_millis() <= end_ms)
+        while let Some(due) =
+            self.coordinator.next_deadline().filter(|due| due.as_millis() <= end_ms)
         {
             self.now = self.now.max(due.as_millis());
-            let renews_sessions =
-                self.writes_pending_since.is_some_and(|since| self.now >= since + COMMIT_TIMEOUT_MS);
+            let renews_sessions = self
+                .writes_pending_since
+                .is_some_and(|since| self.now >= since + COMMIT_TIMEOUT_MS);
             if renews_sessions {
                 self.maybe_unpersisted.extend(GROUPS.map(str::to_owned));
             }
@@ -308,7 +322,8 @@ impl World {
         let groups = self.snapshots();
         let group = groups.get(GROUPS[0]);
         let joins = group.filter(|it| it.state == ClassicGroupState::PreparingRebalance);
-        self.stale_deadline = self.stale_deadline.or_else(|| joins.and_then(|it| it.phase_deadline));
+        self.stale_deadline =
+            self.stale_deadline.or_else(|| joins.and_then(|it| it.phase_deadline));
     }
 
     fn heartbeat_static_members(&mut self) {
@@ -380,7 +395,8 @@ impl World {
         }
         self.call(Call { renews_sessions: true, ..Call::default() }, GroupCoordinator::loaded);
         let after = self.snapshots();
-        for (id, before) in before.iter().filter(|(id, _)| is_idle && !self.maybe_unpersisted.contains(*id))
+        for (id, before) in
+            before.iter().filter(|(id, _)| is_idle && !self.maybe_unpersisted.contains(*id))
         {
             let is_stable_or_empty =
                 matches!(before.state, ClassicGroupState::Stable | ClassicGroupState::Empty);
@@ -446,7 +462,8 @@ impl World {
         let client = &mut self.clients[client_index];
         let is_latest = client.waits_for == Some(request);
         let error = response.result.err();
-        let assigns_member_id = error.is_none_or(|error| error == ClassicGroupError::MemberIdRequired);
+        let assigns_member_id =
+            error.is_none_or(|error| error == ClassicGroupError::MemberIdRequired);
         if let Some(id) = response.member_id.as_deref().filter(|_| assigns_member_id) {
             let owner = *self.member_id_owners.entry(id.into()).or_insert(client_index);
             let is_same = owner == client_index

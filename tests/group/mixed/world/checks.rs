@@ -71,9 +71,14 @@ impl World {
             assert_eq!(left.committed, offsets.committed, "GM-5: {id}");
             assert_eq!(left.staged, offsets.staged, "GM-5: {id}");
             if before.epoch_and_size().1 > 0 {
-                let restarted_deadlines = [SESSION_MS, REBALANCE_MS].map(|ms| self.now.saturating_add(ms.into()));
+                let restarted_deadlines =
+                    [SESSION_MS, REBALANCE_MS].map(|ms| self.now.saturating_add(ms.into()));
                 for at in deadlines(&mut self.coordinator, id) {
-                    assert!(restarted_deadlines.contains(&at), "GM-12: {at} at {}: {after:?}", self.now);
+                    assert!(
+                        restarted_deadlines.contains(&at),
+                        "GM-12: {at} at {}: {after:?}",
+                        self.now
+                    );
                 }
             }
         }
@@ -132,7 +137,8 @@ impl World {
             // The member has synced and is reconciled. Only its session timeout may remove it.
             GroupAnswer::Heartbeat(Ok(())) if !was_deferred => {
                 let member = member(&client.member_id);
-                let has_join_or_sync_timer = member.is_some_and(|it| it.join.is_some() || it.sync.is_some());
+                let has_join_or_sync_timer =
+                    member.is_some_and(|it| it.join.is_some() || it.sync.is_some());
                 assert!(!has_join_or_sync_timer, "GM-10, GM-13: {member:?}");
             }
             // If this response was deferred, an earlier `JoinGroup` that cancels the timer may have

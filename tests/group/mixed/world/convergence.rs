@@ -54,7 +54,8 @@ impl World {
             );
             for topic in self.image.topics() {
                 let name = topic.name().to_owned();
-                let has_subscriber = members.iter().any(|it| it.topics(&self.image).contains(&name));
+                let has_subscriber =
+                    members.iter().any(|it| it.topics(&self.image).contains(&name));
                 if let Some(Snapshot::Consumer(group, _)) = groups.get(id) {
                     assert_eq!(
                         self.is_subscribed(id, &name),

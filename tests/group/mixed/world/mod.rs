@@ -307,18 +307,26 @@ impl World {
         match response {
             GroupAnswer::ConsumerHeartbeat(mut response) => {
                 let has_lost_response = client.sends_full_heartbeat && client.epoch > 0;
-                if self.fault == Fault::FencesAfterLostResponse && has_lost_response && response.is_ok() {
+                if self.fault == Fault::FencesAfterLostResponse
+                    && has_lost_response
+                    && response.is_ok()
+                {
                     response =
                         Err(ConsumerGroupError::Epoch { received: client.epoch, current: 0 });
                 }
                 let is_fenced = matches!(response, Err(ConsumerGroupError::Epoch { .. }));
-                let is_resumable_epoch = [client.group_epoch, client.previous_epoch].contains(&client.epoch);
+                let is_resumable_epoch =
+                    [client.group_epoch, client.previous_epoch].contains(&client.epoch);
                 // GN-12 covers the current and the previous epoch, and only a client that owns no
                 // partition that a lost response has revoked. Kafka fences all other clients too.
                 let group = groups.get(group_of(client_index));
-                let must_revoke = |it| group.is_some_and(|group| group.revokes(&client.member_id, it));
+                let must_revoke =
+                    |it| group.is_some_and(|group| group.revokes(&client.member_id, it));
                 assert!(
-                    !is_fenced || client.is_zombie || !is_resumable_epoch || client.held_partitions().any(must_revoke),
+                    !is_fenced
+                        || client.is_zombie
+                        || !is_resumable_epoch
+                        || client.held_partitions().any(must_revoke),
                     "GN-12: {response:?} {client:?}"
                 );
                 let is_member = group.is_some_and(|group| group.has_member(&client.member_id));
@@ -329,7 +337,8 @@ impl World {
             GroupAnswer::Join(response) => {
                 let assigned_at = self.assigned_at.get(group_of(client_index)).copied().flatten();
                 let leader = response.leader.as_ref().zip(groups.get(group_of(client_index)));
-                let names_previous_leader_id = leader.is_some_and(|(leader, group)| !group.has_member(leader));
+                let names_previous_leader_id =
+                    leader.is_some_and(|(leader, group)| !group.has_member(leader));
                 client.on_join_response(response, assigned_at, &self.image);
                 // Before version 9 a static leader that rejoins does not learn that it is the
                 // leader, so no real client monitors the topics (KAFKA-13435). This client does.
@@ -358,8 +367,10 @@ impl World {
         let (id, held) = (group_of(client_index), self.clients[client_index].held_partitions());
         for partition in held.copied().collect::<Vec<_>>() {
             for (other, client) in self.clients.iter().enumerate() {
-                let is_other_member = other != client_index && group_of(other) == id && !client.is_zombie;
-                let consumed = is_other_member && client.held_partitions().any(|held| *held == partition);
+                let is_other_member =
+                    other != client_index && group_of(other) == id && !client.is_zombie;
+                let consumed =
+                    is_other_member && client.held_partitions().any(|held| *held == partition);
                 assert!(
                     !consumed || self.clients[client_index].is_zombie,
                     "GN-8, GM-1: {client_index} and {other} read {partition:?}: {:?}\n{client:?}\n{:?}",
@@ -380,7 +391,11 @@ impl World {
                 let client = &self.clients[client_index];
                 let (epoch, is_consumer_protocol) =
                     (client.epoch, client.rebalance_protocol == RebalanceProtocol::Consumer);
-                if is_consumer_protocol && client.is_running && epoch > 0 && client.waits_for.is_none() {
+                if is_consumer_protocol
+                    && client.is_running
+                    && epoch > 0
+                    && client.waits_for.is_none()
+                {
                     self.consumer_heartbeat(client_index, epoch, false);
                 }
             }
@@ -434,7 +449,8 @@ impl World {
     fn advance(&mut self, ms: i64) {
         // Deadlines saturate at `i64::MAX`, so the clock stops just before it.
         let end_ms = self.now.saturating_add(ms).min(i64::MAX - 1);
-        while let Some(due) = self.coordinator.next_deadline().filter(|due| due.as_millis() <= end_ms)
+        while let Some(due) =
+            self.coordinator.next_deadline().filter(|due| due.as_millis() <= end_ms)
         {
             self.now = self.now.max(due.as_millis());
             if !self.has_no_timeouts() {
@@ -543,7 +559,8 @@ impl World {
             self.uncommitted_ends.push(self.log.len());
         }
         self.uncommitted_ends.insert(0, self.replicated);
-        self.log.truncate(self.uncommitted_ends[(choice >> 1) as usize % self.uncommitted_ends.len()]);
+        self.log
+            .truncate(self.uncommitted_ends[(choice >> 1) as usize % self.uncommitted_ends.len()]);
         self.uncommitted_ends.clear();
         self.replicated = self.log.len();
         (self.in_flight, self.writes_pending_since) = (None, None);
@@ -562,7 +579,12 @@ impl World {
         compare(&live, &logged, &BTreeSet::new(), "its whole log");
         assert_eq!(offsets(&mut self.coordinator), offsets(&mut self.logged), "GN-3, GM-5: a load");
         let mut old = replayed(&self.config, compacted(&self.log, choice, true));
-        compare(&groups(&mut old, &self.image), &logged, &BTreeSet::new(), "its log without old tombstones");
+        compare(
+            &groups(&mut old, &self.image),
+            &logged,
+            &BTreeSet::new(),
+            "its log without old tombstones",
+        );
         self.maybe_unpersisted.clear();
         // GM-17 cannot hold if the loaded generation began without the client. The record does not
         // show which members joined, so the client looks like a member that sends a wrong protocol.

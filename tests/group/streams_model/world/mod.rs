@@ -414,7 +414,8 @@ impl World {
 
     fn advance(&mut self, ms: i64) {
         let end_ms = self.now + ms;
-        while let Some(due) = self.coordinator.next_deadline().filter(|it| it.as_millis() <= end_ms) {
+        while let Some(due) = self.coordinator.next_deadline().filter(|it| it.as_millis() <= end_ms)
+        {
             self.now = self.now.max(due.as_millis());
             self.call(Call::Other, GroupCoordinator::handle_timeout);
         }
@@ -466,8 +467,10 @@ impl World {
         }
         assert!(self.open_requests.is_empty(), "one response to each request");
         self.uncommitted_ends.insert(0, self.high_watermark);
-        self.log.truncate(self.uncommitted_ends[(choice >> 1) as usize % self.uncommitted_ends.len()]);
-        (self.uncommitted_ends, self.high_watermark, self.in_flight) = (Vec::new(), self.log.len(), None);
+        self.log
+            .truncate(self.uncommitted_ends[(choice >> 1) as usize % self.uncommitted_ends.len()]);
+        (self.uncommitted_ends, self.high_watermark, self.in_flight) =
+            (Vec::new(), self.log.len(), None);
         self.logged = (GroupCoordinator::new(self.config.clone()), Groups::new());
         replay(&mut self.logged, &self.log);
         self.committed = self.logged.clone();

@@ -309,7 +309,8 @@ impl Fixture {
                 self.last.insert(producer, (batch, self.end));
                 for (key, value) in records {
                     let is_committed = (producer >= TRANSACTIONAL).then_some(true);
-                    self.stored.insert(self.end, ModelRecord { producer, key, value, is_committed });
+                    self.stored
+                        .insert(self.end, ModelRecord { producer, key, value, is_committed });
                     self.end += 1;
                     self.sequences.entry(producer).or_default().1 += 1;
                 }
