@@ -368,7 +368,7 @@ fn check_request(request: &ProduceRequest) -> Result<(), ApiError> {
     Ok(())
 }
 
-fn find<'a>(
+fn find_topic<'a>(
     topics: &'a Topics,
     version: i16,
     name: &str,

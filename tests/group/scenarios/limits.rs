@@ -8,7 +8,7 @@ use kafka_coordination::ErrorCode;
 use kafka_coordination::group::offsets::{OffsetToCommit, OffsetsAnswer, Producer, TransactionEnd};
 use kafka_coordination::group::{
     ConsumerGroupState, ConsumerHeartbeat, GroupAnswer, GroupConfig, GroupConfigError,
-    GroupCoordinator,
+    GroupCoordinator, TopicExpression,
 };
 
 const OK: ErrorCode = ErrorCode::None;
@@ -163,6 +163,28 @@ fn a_group_whose_topics_exceed_the_memory_limit_keeps_its_assignment_until_memor
     host.advance(3 * SESSION_MS);
     assert_eq!(host.join_consumer(GROUP, "m", &["a", "wide"]), OK);
     assert_eq!(host.group().members[0].assignment.len(), 1_002);
+}
+
+/// The assignor's input has a list of topics for each distinct subscription.
+#[test]
+fn members_that_add_different_topics_to_one_regex_are_charged_for_its_matches() {
+    let topics = names("t", 2_000);
+    let accepted = [false, true].map(|are_different| {
+        let mut host = Host::new(GroupConfig::default().with_bytes_max(1_000_000));
+        for topic in &topics {
+            host.create_topic(topic, 1);
+        }
+        host.join_with_regex(GROUP, "first", "t.*");
+        host.resolve(GROUP, &[("t.*", &borrowed(&topics))]);
+        let expression = Some(TopicExpression { text: "t.*", compiles: true });
+        let is_accepted = |id: &&String| {
+            let topics = [if are_different { id } else { "a" }];
+            let join = ConsumerHeartbeat { expression, ..joining(id, &topics) };
+            code(&host.consumer_heartbeat(&join)) == OK
+        };
+        names("m", 100).iter().take_while(is_accepted).count()
+    });
+    assert!(accepted[0] == 100 && (1..100).contains(&accepted[1]), "{accepted:?}");
 }
 
 #[test]

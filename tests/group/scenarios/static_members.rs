@@ -235,7 +235,7 @@ fn a_sync_for_a_generation_that_a_failover_has_lost_leads_to_a_rejoin() {
 
     stale.join(&mut host);
     let responses = host.call(|groups, env| groups.inspect().end_phase(GROUP, env));
-    stale.receive_own(&responses);
+    stale.handle_join_responses(&responses);
     assert_eq!(stale.protocol.as_deref(), Some("range"));
     assert_eq!(slow.sync(&mut host, &[]), Err(ClassicGroupError::Rebalancing));
 

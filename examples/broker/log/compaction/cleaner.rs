@@ -1,7 +1,7 @@
 //! Removes the obsolete records from each batch. Kafka: `Cleaner`.
 
 use super::offset_map::OffsetMap;
-use super::rewrite::{delete_horizon, emptied, with_records};
+use super::rewrite::{delete_horizon, with_records, without_records};
 use super::transactions::Transactions;
 use crate::records::Records;
 use kafka_coordination::producer::{BatchHeader, Record, RecordBatch};
