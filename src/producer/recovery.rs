@@ -349,7 +349,8 @@ impl ProducerStates {
     /// startup after [`list_snapshots`](Self::list_snapshots) and
     /// [`forget_stray_snapshots`](Self::forget_stray_snapshots).
     ///
-    /// The log is not read if the state already covers the whole log and has no producers.
+    /// The log is not read if the state already covers the whole log and has no producers, unless a
+    /// snapshot with an open transaction is loaded.
     #[doc(alias = "rebuildProducerState")]
     pub fn rebuild(
         &self,
@@ -407,6 +408,9 @@ impl Rebuild {
                     let next = { states.snapshot_to_load(self.from) }
                         .filter(|&offset| !is_loaded && tried != Some(offset));
                     let Some(offset) = next else {
+                        // Deviation: Kafka skips the replay even now, so it misses the marker of a
+                        // transaction in the snapshot, and the last stable offset never advances.
+                        self.must_replay |= states.first_undecided_offset().is_some();
                         self.phase = Phase::Replay(0, false);
                         continue;
                     };

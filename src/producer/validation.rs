@@ -200,7 +200,12 @@ fn validate_data(
     }
     if origin == Origin::Replication {
         if epoch < entry.epoch() {
-            debug!(producer_id, epoch, current = entry.epoch(), "replicated epoch goes back");
+            debug!(
+                producer_id,
+                epoch,
+                current = entry.epoch(),
+                "a replicated batch has an older epoch"
+            );
         }
     } else {
         check_epoch(entry, batch)?;
@@ -308,7 +313,7 @@ fn check_transaction(
         return Ok(());
     };
     if origin == Origin::Replication {
-        debug!(producer_id, refusal = %error, "replicated all the same");
+        debug!(producer_id, %error, "a replicated batch is accepted despite an error");
         return Ok(());
     }
     Err(error)
@@ -349,7 +354,7 @@ fn validate_marker(
     });
     match verdict {
         Err(error) if context.origin == Origin::Replication => {
-            debug!(producer_id, refusal = %error, "replicated all the same");
+            debug!(producer_id, %error, "a replicated batch is accepted despite an error");
             Ok(ProducerVerdict::New)
         }
         verdict => verdict.map(|()| ProducerVerdict::New),
