@@ -27,6 +27,7 @@ pub struct ReadRecords {
     /// The fetch offset, which lies in the first batch.
     pub from: i64,
     /// The maximum number of bytes. The first batch is always whole. The last one may be partial.
+    /// This is the peer's value, which may be negative or huge: apply your own limit too.
     pub max_bytes: i32,
 }
 
@@ -38,7 +39,7 @@ pub struct ReadSnapshot {
     pub snapshot: OffsetAndEpoch,
     /// The position of the first byte.
     pub position: i64,
-    /// The number of bytes.
+    /// The number of bytes, up to the peer's limit of at most 2 GiB. The host may send fewer.
     pub length: usize,
 }
 

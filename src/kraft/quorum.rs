@@ -82,7 +82,8 @@ pub enum TransitionError {
         /// The requested epoch.
         new: i32,
     },
-    /// The epoch is `i32::MAX`, and cannot be incremented.
+    /// The epoch is `i32::MAX`, and cannot be incremented. Any peer can impose that epoch, as in
+    /// Kafka, so accept requests only from authorized replicas.
     #[error("there is no epoch after {}", i32::MAX)]
     LastEpoch,
     /// The state allows no such transition.

@@ -474,6 +474,7 @@ fn an_observer_that_is_a_voter_after_a_truncation_flushes_and_fetches_again() {
     assert!(host.replica.is_observer() && !flushes(&host));
     host.fetch(2, diverging(12, 5));
     assert_eq!(truncate(&mut host), 12);
+    host.execute_effects();
     assert!(!host.replica.is_observer() && flushes(&host));
     assert_eq!(next_fetch(&mut host).2, (12, 5));
 }

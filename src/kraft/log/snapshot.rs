@@ -68,7 +68,8 @@ impl<'a> SnapshotReader<'a> {
     }
 
     /// Reads to the end, and returns all control records. For data batches only the checksums are
-    /// verified.
+    /// verified. As in Kafka, a truncated snapshot is no error: check that the last record is the
+    /// footer.
     ///
     /// # Errors
     /// [`MetadataSnapshotError`].

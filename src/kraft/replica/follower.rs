@@ -358,6 +358,12 @@ impl Replica {
         self.config.can_become_voter || !self.is_observer()
     }
 
+    pub(super) fn flush_fetched_records(&mut self) {
+        if self.must_flush_fetched_records() {
+            self.flush();
+        }
+    }
+
     /// Handles the leader's fetch response. Returns whether the connection is ready or backs off.
     pub(super) fn handle_fetch_response(
         &mut self,
@@ -416,15 +422,13 @@ impl Replica {
                     base_offset = batch.base_offset,
                     epoch = batch.epoch,
                     end_offset,
-                    "batch is not taken"
+                    "fetched batch ignored"
                 );
                 break;
             }
             self.push_effect(ReplicaEffect::Append(batch));
         }
-        if self.must_flush_fetched_records() {
-            self.flush();
-        }
+        self.flush_fetched_records();
         is_empty || old_end_offset < self.log.end_offset()
     }
 

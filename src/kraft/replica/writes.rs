@@ -368,6 +368,8 @@ impl Replica {
             replica.report_truncation(from);
             replica.report_voters(&voters);
             replica.flushed_offset = replica.flushed_offset.min(end_offset);
+            // An observer need not have flushed, but a voter may not fetch until it has.
+            replica.flush_fetched_records();
             replica.finish_log_change(context);
             Ok(())
         });

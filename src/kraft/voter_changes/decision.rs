@@ -124,9 +124,15 @@ const fn check_is_leader(receiver: &Receiver<'_>) -> Result<(), ChangeError> {
     }
 }
 
+/// The limit for all listener names and hosts of a voter. Every later voters record and snapshot
+/// repeats them, and has to fit into a batch.
+const ENDPOINTS_BYTES_MAX: usize = 128 << 10;
+
 fn check_endpoints(endpoints: &Endpoints) -> Result<(), ChangeError> {
     let strings = endpoints.iter().flat_map(|it| [it.listener.as_str(), it.host.as_str()]);
-    let too_long = strings.map(str::len).find(|&bytes| bytes > SHORT_STRING_MAX);
+    let lengths = strings.map(str::len);
+    let total = Some(lengths.clone().sum()).filter(|&bytes| bytes > ENDPOINTS_BYTES_MAX);
+    let too_long = { lengths }.find(|&bytes| bytes > SHORT_STRING_MAX).or(total);
     too_long.map_or(Ok(()), |bytes| Err(ChangeError::EndpointTooLong { bytes }))
 }
 

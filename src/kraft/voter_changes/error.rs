@@ -155,12 +155,12 @@ pub enum ChangeError {
     LeadershipLost,
     /// A listener name or a host has more than 32,767 bytes, the limit of a `VotersRecord`.
     /// Upper-casing can lengthen a listener name, so a name that fits in a request can still exceed
-    /// the limit.
+    /// the limit. Or all of the voter's listener names and hosts together exceed 128 KiB.
     ///
     /// Deviation: Kafka has no such check before it writes the record.
-    #[error("an endpoint has a listener name or a host of {bytes} bytes")]
+    #[error("listener names or hosts of {bytes} bytes are too long for a voters record")]
     EndpointTooLong {
-        /// The length of the string.
+        /// The length of the string, or of all strings.
         bytes: usize,
     },
 }
