@@ -586,10 +586,15 @@ impl World {
             "its log without old tombstones",
         );
         self.maybe_unpersisted.clear();
-        // GM-17 cannot hold if the loaded generation began without the client. The record does not
-        // show which members joined, so the client looks like a member that sends a wrong protocol.
-        for client in self.clients.iter_mut().filter(|client| client.is_zombie) {
-            client.protocol = None;
+        // GM-17 cannot hold for a generation that the failover has lost. Its id is used again, and
+        // the record has neither its protocol nor all of a member's protocols. So a `SyncGroup` for
+        // it can look like that of a faulty client. These clients omit the protocol instead.
+        for (index, client) in self.clients.iter_mut().enumerate() {
+            if let Some(Snapshot::Classic(group)) = live.get(group_of(index))
+                && group.generation < client.epoch
+            {
+                client.protocol = None;
+            }
         }
         // A consumer that has lost a response may lose another in this failover, and be fenced.
         for client in self.clients.iter_mut().filter(|client| client.sends_full_heartbeat) {
