@@ -131,8 +131,8 @@ impl ClassicGroupMut<'_> {
         self.group.is_assigning = false;
         self.each_member(|handle, key| {
             if let Some(member) = handle.group.members.member_mut(key) {
-                member.assignment.clear();
-                member.next_assignment.clear();
+                // `clear` would keep the buffers alive.
+                (member.assignment, member.next_assignment) = Default::default();
             }
             if let Some(awaiting) = handle.group.members.set_sync(key, None) {
                 handle.respond_to_sync(awaiting, error);

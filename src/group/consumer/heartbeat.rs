@@ -294,7 +294,8 @@ impl ConsumerGroupMut<'_> {
         let partitions = partitions.fold(0_usize, |sum, count| sum.saturating_add(count as usize));
         let added = partitions.saturating_sub(group.typed.peak_partitions);
         let is_new = update.is_some_and(|it| it.is_new);
-        if let Err(limit) = self.check_growth(added.saturating_mul(PARTITION_BYTES), is_new) {
+        let bytes = added.saturating_mul(PARTITION_BYTES).saturating_add(input.regex_list_bytes());
+        if let Err(limit) = self.check_growth(bytes, is_new) {
             if update.is_some_and(|it| it.is_new || it.has_new_subscription) {
                 return Err(limit.into());
             }
@@ -473,6 +474,17 @@ impl<'g> AssignorInput<'g> {
         indexes.sort_unstable();
         indexes.dedup();
         indexes
+    }
+
+    /// The temporary memory for the matches of regexes, which are repeated for each distinct list
+    /// of topic names that members subscribe to in addition.
+    fn regex_list_bytes(&self) -> usize {
+        let members = self.group.members().map(|(_, member)| member.metadata());
+        let lists = members
+            .filter(|it| !it.topics.is_empty())
+            .filter_map(|it| Some(((&*it.topics, it.regex()), self.group.regex_topics(it)?.len())));
+        let lists: BTreeMap<_, usize> = lists.collect();
+        lists.values().fold(0, |sum, &topics| sum.saturating_add(topics * size_of::<u32>()))
     }
 
     fn assign(&self, assignor: &dyn Assignor) -> Result<GroupAssignment, AssignorError> {

@@ -135,13 +135,13 @@ impl GroupCoordinator {
         group_ids: &[&str],
         env: &mut GroupEnv<'_>,
     ) {
-        if let Err(code) = self.runtime.check_available() {
-            let error = Err(DeleteGroupError::Coordinator { code });
-            let groups = group_ids.iter().map(|&id| (Box::from(id), error)).collect();
-            return self.respond(request, GroupResponse::DeleteGroups(groups));
-        }
         let mut seen = BTreeSet::new();
         let distinct = group_ids.iter().copied().filter(|&id| seen.insert(id));
+        if let Err(code) = self.runtime.check_available() {
+            let error = Err(DeleteGroupError::Coordinator { code });
+            let groups = distinct.map(|id| (Box::from(id), error)).collect();
+            return self.respond(request, GroupResponse::DeleteGroups(groups));
+        }
         let results: Vec<_> =
             distinct.map(|id| (Box::<str>::from(id), self.may_delete(id))).collect();
         for (id, result) in &results {

@@ -189,7 +189,7 @@ impl GroupConfig {
     }
 
     /// The maximum number of offsets over all groups, including pending transactional offsets. By
-    /// default 20000000.
+    /// default 20000000. A partition that already has an offset is not checked against it.
     #[must_use]
     pub const fn with_offsets_max(mut self, offsets: usize) -> Self {
         self.offsets.limits.max.offsets = offsets;

@@ -81,7 +81,7 @@ impl OffsetsConfig {
     }
 
     /// The maximum number of offsets in all groups, including pending transactional offsets. By
-    /// default 20000000.
+    /// default 20000000. A partition that already has an offset is not checked against it.
     #[must_use]
     pub const fn with_offsets_max(mut self, offsets: usize) -> Self {
         self.limits.max.offsets = offsets;

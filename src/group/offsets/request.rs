@@ -110,6 +110,7 @@ pub struct FetchOffsets<'a> {
     /// replicated offsets.
     pub require_stable: bool,
     /// The partitions, in the order of the request; `None` for all partitions that have an offset.
+    /// Remove duplicates first, as `wire` does: each entry gets a copy of the offset's metadata.
     pub partitions: Option<&'a [OffsetToFetch<'a>]>,
 }
 

@@ -287,7 +287,8 @@ impl StreamsGroupMut<'_> {
         if is_delayed {
             let cause = match typed.initial_delay {
                 Some(_) => "the initial rebalance delay",
-                None => "the assignment interval",
+                None if self.is_within_assignment_interval() => "the assignment interval",
+                None => "a back-off after it failed or exceeded a limit",
             };
             add(StatusCode::AssignmentDelayed, format!("The assignment waits for {cause}."));
         }

@@ -240,7 +240,7 @@ pub enum StatusCode {
     MissingInternalTopics = 3,
     /// A member has requested that the whole application shuts down.
     ShutdownApplication = 4,
-    /// The next target assignment waits for the initial delay or for the assignment interval.
+    /// The next target assignment waits for the initial delay, the assignment interval or a retry.
     AssignmentDelayed = 5,
     /// The member lacks one of the rack-aware tags. From version 1.
     MissingClientTags = 6,

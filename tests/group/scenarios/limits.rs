@@ -168,23 +168,26 @@ fn a_group_whose_topics_exceed_the_memory_limit_keeps_its_assignment_until_memor
 /// The assignor's input has a list of topics for each distinct subscription.
 #[test]
 fn members_that_add_different_topics_to_one_regex_are_charged_for_its_matches() {
-    let topics = names("t", 2_000);
-    let accepted = [false, true].map(|are_different| {
-        let mut host = Host::new(GroupConfig::default().with_bytes_max(1_000_000));
+    let topics = names("t", 1_000);
+    for (are_different, assigned) in [(false, 1_000), (true, 0)] {
+        let mut host = Host::new(GroupConfig::default().with_bytes_max(1_200_000));
         for topic in &topics {
             host.create_topic(topic, 1);
         }
-        host.join_with_regex(GROUP, "first", "t.*");
-        host.resolve(GROUP, &[("t.*", &borrowed(&topics))]);
         let expression = Some(TopicExpression { text: "t.*", compiles: true });
-        let is_accepted = |id: &&String| {
-            let topics = [if are_different { id } else { "a" }];
+        let join = |host: &mut Host, id: &str| {
+            let topics = [if are_different { id } else { "missing" }];
             let join = ConsumerHeartbeat { expression, ..joining(id, &topics) };
-            code(&host.consumer_heartbeat(&join)) == OK
+            assert_eq!(code(&host.consumer_heartbeat(&join)), OK);
         };
-        names("m", 100).iter().take_while(is_accepted).count()
-    });
-    assert!(accepted[0] == 100 && (1..100).contains(&accepted[1]), "{accepted:?}");
+        for id in names("m", 200) {
+            join(&mut host, &id);
+        }
+        host.resolve(GROUP, &[("t.*", &borrowed(&topics))]);
+        join(&mut host, "m-0");
+        let members = host.group().members;
+        assert_eq!(members.iter().map(|it| it.target.len()).sum::<usize>(), assigned);
+    }
 }
 
 #[test]
