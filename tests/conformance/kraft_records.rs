@@ -168,10 +168,16 @@ fn decode(scenario: &Fields<'_>) -> Result<Outcome, String> {
     same("unread bytes", unread, &json!(rest.len()))?;
     let read = bytes.len() - rest.len();
     let actual = value_bytes(message, version, &Fields::of(&value)?)?.ok_or("cannot be written")?;
+    same("re-encoding is longer than the input", &false, &(actual.len() > read))?;
+    let remaining = &mut actual.as_slice();
+    same("round trip", &Ok(value), &decode_value(message, version, remaining))?;
+    same("unread bytes after the round trip", &0, &remaining.len())?;
     if let Some(reencoded) = reencoded.as_str() {
         let reencoded = bytes_of(reencoded)?;
-        // Unknown tagged fields are dropped.
-        if reencoded.len() == actual.len() || actual.len() == read {
+        // Kafka's re-encoding is minimal, except that it keeps unknown tagged fields, which the
+        // crate drops. So a shorter encoding of the same value means that the input has such
+        // fields.
+        if actual.len() >= reencoded.len() || actual.len() == read {
             same("reencoded", &reencoded, &actual)?;
         }
     }

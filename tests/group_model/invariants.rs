@@ -141,16 +141,33 @@ proptest! {
 
     #[test]
     fn th_10_a_loaded_group_bumps_only_if_the_image_changed(operations in operations()) {
-        run(&operations, |_, outcome, driver| {
-            let StepOutcome::Refreshed { group, failed: false, .. } = outcome else { return Ok(()) };
-            let stored = driver.groups[group];
-            let mut subscriptions = Subscriptions::new(1);
-            subscriptions.subscribe(group, driver.names(group));
-            let loaded = GroupMetadata::new(stored.epoch(), stored.metadata_hash());
-            prop_assert!(loaded.has_expired(driver.now()));
-            let hash = subscriptions.metadata_hash(group, &driver.image);
-            let update = loaded.decide_refresh(hash, GroupChange::Unchanged, driver.now()).unwrap();
-            prop_assert!(!update.is_bump());
+        run(&operations, |before, outcome, driver| {
+            // The state of a group's record, and whether its topics have changed since the write.
+            let mut records = Vec::new();
+            match outcome {
+                StepOutcome::Refreshed { group, failed: false, .. } => {
+                    records.push((*group, driver.groups[group], false));
+                }
+                // Groups without a pending refresh were up to date with the previous image.
+                StepOutcome::Changed { .. } => {
+                    for (&group, &stored) in &before.groups {
+                        if !stored.has_expired(before.now()) {
+                            let has_changed = reference(before, group) != reference(driver, group);
+                            records.push((group, stored, has_changed));
+                        }
+                    }
+                }
+                _ => {}
+            }
+            for (group, stored, has_changed) in records {
+                let mut subscriptions = Subscriptions::new(1);
+                subscriptions.subscribe(group, driver.names(group));
+                let loaded = GroupMetadata::new(stored.epoch(), stored.metadata_hash());
+                prop_assert!(loaded.has_expired(driver.now()));
+                let hash = subscriptions.metadata_hash(group, &driver.image);
+                let update = loaded.decide_refresh(hash, GroupChange::Unchanged, driver.now()).unwrap();
+                prop_assert_eq!(update.is_bump(), has_changed, "{}", group);
+            }
             Ok(())
         })?;
     }

@@ -21,7 +21,7 @@ const KRAFT_VERSIONS: Option<SupportedVersions> = Some(SupportedVersions::ALL);
 fn leader() -> Host {
     let mut host = Host::unattached();
     host.elect(&[2]);
-    for (correlation, _, _) in host.sent() {
+    for (correlation, _, _) in host.take_requests() {
         let acknowledgement = peer_response(ErrorCode::None, Some(1), 6, ());
         host.respond(correlation, Response::BeginQuorumEpoch(acknowledgement));
     }
@@ -232,17 +232,20 @@ fn a_leader_upgrades_kraft_version_and_writes_the_voters() {
 #[test]
 fn a_late_probe_response_is_not_applied_to_the_next_voter() {
     let mut host = Host::single_voter_leader();
-    add(&mut host, 4);
+    let first_request = add(&mut host, 4);
     let (first, _) = probe_sent(&host).expect("a probe is sent");
     host.advance(2_000);
-    assert!(matches!(&host.replies()[..], [Reply::VoterChange { result: Err(_), .. }]));
-    add(&mut host, 5);
-    let (second, _) = probe_sent(&host).expect("a probe is sent");
+    assert_eq!(change_response(&host, first_request), Some(&Err(ChangeError::TimedOut)));
+    let next_request = add(&mut host, 5);
+    let (second, probed) = probe_sent(&host).expect("a probe is sent");
+    assert_eq!(probed, 5);
 
-    let supported_versions = Some(SupportedVersions::ALL);
-    let response = Response::ApiVersions { error: ErrorCode::None, supported_versions };
+    let response =
+        Response::ApiVersions { error: ErrorCode::None, supported_versions: KRAFT_VERSIONS };
     host.respond(first, response.clone());
     assert_eq!(host.replies(), [], "replica 5 has not responded to its probe");
+    // The probe succeeds, and the change fails at the next check: replica 5 has never fetched.
     host.respond(second, response);
-    assert!(matches!(&host.replies()[..], [Reply::VoterChange { result: Err(_), .. }]));
+    let not_caught_up = Err(ChangeError::NotCaughtUp { voter: key(5) });
+    assert_eq!(change_response(&host, next_request), Some(&not_caught_up));
 }

@@ -50,15 +50,21 @@ pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
         }
         let (sent, responses) = (sender.sent - sent, sender.responses - responses);
         checks.that(
-            true,
+            is_responding(test_broker).await,
             format_args!("{api} survives {sent} mutated requests; {responses} get a response"),
         );
     }
     frames(checks, test_broker).await?;
-    let mut client = Client::connect(test_broker.address).await?;
-    let response = client.call(0, &ApiVersionsRequest::default()).await?;
-    checks.equal(response.error_code, 0, "the broker still serves requests");
+    checks.that(is_responding(test_broker).await, "the broker still serves requests");
     Ok(())
+}
+
+/// Whether `ApiVersions` on a new connection succeeds within `TIMEOUT`.
+async fn is_responding(test_broker: &TestBroker) -> bool {
+    let Ok(mut client) = Client::connect(test_broker.address).await else { return false };
+    let request = ApiVersionsRequest::default();
+    let response = timeout(TIMEOUT, client.call(0, &request)).await;
+    matches!(response, Ok(Ok(response)) if response.error_code == 0)
 }
 
 /// Sends invalid length prefixes, and incomplete frames.
@@ -81,9 +87,10 @@ async fn frames(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Fai
         client.send_raw(&(over - 1).to_be_bytes()).await?;
         stalled.push(client);
     }
-    let mut client = Client::connect(test_broker.address).await?;
-    client.call(0, &ApiVersionsRequest::default()).await?;
-    checks.that(true, "100 stalled maximum-size frames do not block other clients");
+    checks.that(
+        is_responding(test_broker).await,
+        "100 stalled maximum-size frames do not block other clients",
+    );
     Ok(())
 }
 
