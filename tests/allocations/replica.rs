@@ -57,7 +57,7 @@ fn adding_an_unreachable_voter_leaks_no_memory() {
     let mut add_voters = |ids: core::ops::Range<i32>| {
         for id in ids {
             host.request_add_voter(id);
-            let (correlation, ..) = host.only_sent();
+            let (correlation, ..) = host.take_only_request();
             host.respond(correlation, Response::Failed(ErrorCode::BrokerNotAvailable));
             host.advance(100);
             assert!(

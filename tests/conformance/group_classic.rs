@@ -129,7 +129,7 @@ impl Replay {
     /// members.
     fn state(&mut self) -> (Map<String, Value>, Map<String, Value>, BTreeSet<String>) {
         let (mut timers, mut groups, mut names) = (Map::new(), Map::new(), BTreeSet::new());
-        if !self.driver.is_here {
+        if !self.driver.owns_shard {
             return (timers, groups, names);
         }
         for group in self.driver.coordinator.inspect().classic() {

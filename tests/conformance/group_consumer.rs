@@ -48,7 +48,7 @@ struct Replay {
     image: ClusterImage,
     log: Vec<Record>,
     /// The write in flight.
-    held: Option<GroupWrite>,
+    write_in_flight: Option<GroupWrite>,
     /// The number of records in the next batch that were already compared.
     compared: usize,
     now: i64,
@@ -61,7 +61,7 @@ struct Replay {
     expected_codes: Option<Vec<i16>>,
     /// The member ids that the coordinator has generated, each with its counterpart in the
     /// scenario.
-    drawn: BTreeMap<String, String>,
+    generated_ids: BTreeMap<String, String>,
 }
 
 /// The UUID bits that encode to `drawn-me` in base64. Member ids with this prefix sort like the
@@ -88,7 +88,7 @@ impl Replay {
             assignor_calls,
             image: ClusterImage::new(),
             log: Vec::new(),
-            held: None,
+            write_in_flight: None,
             compared: 0,
             now: 0,
             requests: 0,
@@ -96,7 +96,7 @@ impl Replay {
             deadlines: BTreeMap::new(),
             overrides: BTreeMap::new(),
             expected_codes: None,
-            drawn: BTreeMap::new(),
+            generated_ids: BTreeMap::new(),
         };
         replay.with(GroupCoordinator::loaded);
         let mut outcome = Outcome::AsKafka;
@@ -156,7 +156,7 @@ impl Replay {
             let generated =
                 response.as_ref().ok().and_then(|response| response.new_member_id.as_deref());
             if let Some((generated, name)) = generated.zip(expected["member_id"].as_str()) {
-                self.drawn.insert(generated.to_owned(), name.to_owned());
+                self.generated_ids.insert(generated.to_owned(), name.to_owned());
             }
             let response = response_value(step, response)?;
             if let Some(message) = expected.get_mut("error_message") {
@@ -191,7 +191,7 @@ impl Replay {
         while let Some(effect) = self.coordinator.poll_effect() {
             match effect {
                 GroupEffect::Append(write) => {
-                    self.held = Some(write);
+                    self.write_in_flight = Some(write);
                     self.compared = 0;
                 }
                 GroupEffect::Answer { request, answer: response } => {
@@ -247,7 +247,7 @@ impl Replay {
                 Ok(())
             }
             "rollback" => {
-                if let Some(write) = self.held.take() {
+                if let Some(write) = self.write_in_flight.take() {
                     self.with(|coordinator, env| {
                         coordinator.appended(write.id(), Err(ErrorCode::NotEnoughReplicas), env);
                     });
@@ -305,7 +305,7 @@ impl Replay {
     }
 
     fn commit(&mut self) {
-        while let Some(write) = self.held.take() {
+        while let Some(write) = self.write_in_flight.take() {
             let first = i64::try_from(self.log.len()).expect("few records");
             self.log
                 .extend(write.records().map(|(key, value)| (key.into(), value.map(Into::into))));
@@ -316,7 +316,7 @@ impl Replay {
             });
             while let Some(effect) = self.coordinator.poll_effect() {
                 if let GroupEffect::Append(write) = effect {
-                    self.held = Some(write);
+                    self.write_in_flight = Some(write);
                 }
             }
         }
@@ -359,7 +359,7 @@ impl Replay {
         let timeout = request.find("rebalance_timeout_ms").map(integer).transpose()?;
         let member_id = request.string("member_id")?;
         let generated =
-            self.drawn.iter().find(|(_, name)| *name == member_id).map(|it| it.0.clone());
+            self.generated_ids.iter().find(|(_, name)| *name == member_id).map(|it| it.0.clone());
         let heartbeat = ConsumerHeartbeat {
             group_id: request.string("group_id")?,
             member_id: generated.as_deref().unwrap_or(member_id),
@@ -432,11 +432,12 @@ impl Replay {
     /// Replaces the generated member ids with the scenario's, in strings and in records. Both ids
     /// have the same length.
     fn with_scenario_ids(&self, value: &Value) -> Value {
-        let string = self.drawn.iter().fold(value.to_string(), |string, (generated, name)| {
-            string
-                .replace(generated, name)
-                .replace(&hex(generated.as_bytes()), &hex(name.as_bytes()))
-        });
+        let string =
+            self.generated_ids.iter().fold(value.to_string(), |string, (generated, name)| {
+                string
+                    .replace(generated, name)
+                    .replace(&hex(generated.as_bytes()), &hex(name.as_bytes()))
+            });
         serde_json::from_str(&string).expect("names do not matter")
     }
 }

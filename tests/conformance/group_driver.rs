@@ -54,7 +54,7 @@ pub(crate) struct Driver {
     config: GroupConfig,
     pub(crate) coordinator: GroupCoordinator,
     /// Whether this broker owns the shard.
-    pub(crate) is_here: bool,
+    pub(crate) owns_shard: bool,
     /// The records by offset. A record that compaction has removed is `None`.
     pub(crate) log: Vec<Option<Record>>,
     pub(crate) image: ClusterImage,
@@ -80,7 +80,7 @@ impl Driver {
         let mut driver = Self {
             coordinator: GroupCoordinator::new(config.clone()),
             config,
-            is_here: true,
+            owns_shard: true,
             log: Vec::new(),
             image: ClusterImage::new(),
             random: Uuid(0),
@@ -123,7 +123,7 @@ impl Driver {
     }
 
     pub(crate) fn next_deadline(&self) -> Option<i64> {
-        self.coordinator.next_deadline().filter(|_| self.is_here).map(Monotonic::as_millis)
+        self.coordinator.next_deadline().filter(|_| self.owns_shard).map(Monotonic::as_millis)
     }
 
     /// Replaces the coordinator with a new one that has not loaded the log yet.
@@ -140,7 +140,7 @@ impl Driver {
             self.coordinator.replay_at(offset, key, value.as_deref()).err()
         });
         let errors = errors.collect();
-        self.is_here = true;
+        self.owns_shard = true;
         self.with(GroupCoordinator::loaded);
         errors
     }
@@ -231,7 +231,7 @@ impl Driver {
             }
             "unload" => {
                 self.with(GroupCoordinator::close);
-                self.is_here = false;
+                self.owns_shard = false;
                 self.resolutions.clear();
             }
             "begin_load" => self.begin_load(),

@@ -232,7 +232,7 @@ impl Replay {
             }
         }
         let changes = self.driver.image.apply(&delta).map_err(|error| error.to_string())?;
-        if self.driver.is_here {
+        if self.driver.owns_shard {
             self.driver.with(|it, env| it.image_changed(&changes, env));
         }
         Ok(())
@@ -368,7 +368,7 @@ impl Replay {
     /// The timers that can have an effect, and all groups.
     fn state(&mut self) -> (Map<String, Value>, Map<String, Value>) {
         let (mut timers, mut groups) = (Map::new(), Map::new());
-        if !self.driver.is_here {
+        if !self.driver.owns_shard {
             return (timers, groups);
         }
         let mut set = |name: String, at: Option<Monotonic>| {

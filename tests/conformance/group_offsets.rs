@@ -44,7 +44,7 @@ struct Group<'a> {
     id: &'a str,
     view: &'a Value,
     /// Whether the host owns the group. Otherwise the state machine does.
-    is_ours: bool,
+    is_host_owned: bool,
 }
 
 /// Returns the view of a simple group: the empty classic group that the state machine creates for
@@ -67,7 +67,7 @@ struct Replay<'a> {
     replicated: BTreeMap<&'a str, &'a Value>,
     log: BTreeMap<i64, Entry>,
     /// The write in flight, with the entries that it has appended.
-    out: Option<(GroupWriteId, Vec<(i64, Entry)>)>,
+    write_in_flight: Option<(GroupWriteId, Vec<(i64, Entry)>)>,
     /// The records that steps are expected to write, by offset, until they are polled.
     to_write: VecDeque<BTreeMap<i64, Entry>>,
     /// The log end offset that is reported to the state machine.
@@ -103,7 +103,7 @@ impl<'a> Replay<'a> {
             groups: BTreeMap::new(),
             replicated: BTreeMap::new(),
             log: BTreeMap::new(),
-            out: None,
+            write_in_flight: None,
             to_write: VecDeque::new(),
             end: 0,
             pending_requests: BTreeMap::new(),
@@ -196,7 +196,7 @@ impl<'a> Replay<'a> {
                     let (offset, entry) = record_of(record, None)?;
                     self.log.insert(offset + shift, entry);
                 }
-                self.groups.insert(group_id, Group { id: group_id, view, is_ours: true });
+                self.groups.insert(group_id, Group { id: group_id, view, is_host_owned: true });
                 self.report_if_empty(group_id);
             }
             "committed" => {}
@@ -233,14 +233,14 @@ impl<'a> Replay<'a> {
             for group in expected["groups_created"].as_array().into_iter().flatten() {
                 let group = group.as_str().unwrap_or_default();
                 self.groups
-                    .insert(group, Group { id: group, view: simple_group(), is_ours: false });
+                    .insert(group, Group { id: group, view: simple_group(), is_host_owned: false });
             }
             let expected: BTreeSet<String> = strings(&expected["groups_deleted"]);
             same("groups that are gone", &expected, deleted)?;
         }
         // The state machine also knows the host's groups that have had offsets.
         let simple_groups =
-            self.groups.iter().filter(|(_, group)| !group.is_ours).map(|(id, _)| *id);
+            self.groups.iter().filter(|(_, group)| !group.is_host_owned).map(|(id, _)| *id);
         let simple_groups: BTreeSet<String> = simple_groups.map(str::to_owned).collect();
         let unknown_groups =
             known.iter().filter(|id| !self.groups.contains_key(id.as_str())).count();
@@ -374,7 +374,7 @@ impl<'a> Replay<'a> {
     }
 
     fn revert(&mut self, groups: &'a Value) -> Result<(), String> {
-        let (write, _) = self.out.take().ok_or("no write is out")?;
+        let (write, _) = self.write_in_flight.take().ok_or("no write is out")?;
         self.machine.appended(write, Err(WRITE_ERROR));
         self.to_write.clear();
         for pending in self.pending_requests.values_mut() {
@@ -433,8 +433,8 @@ impl<'a> Replay<'a> {
         self.groups.clear();
         for (group_id, view) in groups.as_object().into_iter().flatten() {
             let is_known = known.iter().any(|known| **known == **group_id);
-            let is_ours = view != simple_group() || !is_known;
-            self.groups.insert(group_id, Group { id: group_id, view, is_ours });
+            let is_host_owned = view != simple_group() || !is_known;
+            self.groups.insert(group_id, Group { id: group_id, view, is_host_owned });
             self.report_if_empty(group_id);
         }
     }
@@ -476,8 +476,8 @@ impl<'a> Replay<'a> {
                                 value,
                             })?);
                         }
-                        same("a write while one is out", &false, &self.out.is_some())?;
-                        self.out = Some((write.id(), entries));
+                        same("a write while one is out", &false, &self.write_in_flight.is_some())?;
+                        self.write_in_flight = Some((write.id(), entries));
                     }
                     OffsetsEffect::Answer { request, answer: response } => {
                         self.check_response(request, response)?;
@@ -491,7 +491,7 @@ impl<'a> Replay<'a> {
             if is_pending {
                 return Ok(());
             }
-            let Some((write, entries)) = self.out.take() else { break };
+            let Some((write, entries)) = self.write_in_flight.take() else { break };
             self.machine.appended(write, Ok(self.end));
             self.end += i64::try_from(entries.len()).map_err(|error| error.to_string())?;
             self.log.extend(entries);
@@ -523,12 +523,12 @@ impl<'a> Replay<'a> {
 
 /// Returns the host's view of a group, or `None` for a simple group, which the state machine owns.
 fn view_of<'a>(groups: &BTreeMap<&str, Group<'a>>, group_id: &str) -> Option<&'a Value> {
-    groups.get(group_id).filter(|group| group.is_ours).map(|group| group.view)
+    groups.get(group_id).filter(|group| group.is_host_owned).map(|group| group.view)
 }
 
 /// Returns the keys of a group's metadata records, or `None` if the host does not own the group.
 fn metadata_record_keys(group: Option<&Group<'_>>) -> Option<Vec<Vec<u8>>> {
-    let group = group.filter(|group| group.is_ours)?;
+    let group = group.filter(|group| group.is_host_owned)?;
     let id = group.id.as_bytes();
     let types: &[u8] = if group.view["type"] == "consumer" { &[6, 4, 3] } else { &[2] };
     let length = u8::try_from(id.len()).expect("short ids");

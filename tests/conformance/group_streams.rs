@@ -47,7 +47,7 @@ struct Replay {
     image: ClusterImage,
     log: Vec<Record>,
     /// The write in flight.
-    held: Option<GroupWrite>,
+    write_in_flight: Option<GroupWrite>,
     /// The number of records in the next batch that were already compared.
     compared: usize,
     now: i64,
@@ -69,7 +69,7 @@ impl Replay {
             called,
             image: ClusterImage::new(),
             log: Vec::new(),
-            held: None,
+            write_in_flight: None,
             compared: 0,
             now: 0,
             request: RequestId(0),
@@ -182,7 +182,9 @@ impl Replay {
         records.drain(..std::mem::replace(&mut self.compared, records.len()));
         while let Some(output) = self.coordinator.poll() {
             match output {
-                GroupOutput::Append(write) => (self.held, self.compared) = (Some(write), 0),
+                GroupOutput::Append(write) => {
+                    (self.write_in_flight, self.compared) = (Some(write), 0);
+                }
                 GroupOutput::Respond { request, response } if request == self.request => {
                     own = Some(response);
                 }
@@ -232,7 +234,7 @@ impl Replay {
             "list" => return self.list(step, expect),
             "commit" => self.commit(),
             "rollback" => {
-                if let Some(write) = self.held.take() {
+                if let Some(write) = self.write_in_flight.take() {
                     let error = Err(ErrorCode::NotEnoughReplicas);
                     self.with(|coordinator, env| coordinator.appended(write.id(), error, env));
                 }
@@ -285,7 +287,7 @@ impl Replay {
     }
 
     fn commit(&mut self) {
-        while let Some(write) = self.held.take() {
+        while let Some(write) = self.write_in_flight.take() {
             let first = self.log.len() as i64;
             self.log
                 .extend(write.records().map(|(key, value)| (key.into(), value.map(Into::into))));

@@ -44,9 +44,9 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
 
 /// The random values that Kafka generated in a step, in order.
 #[derive(Default)]
-struct Script(VecDeque<u32>);
+struct RecordedRandom(VecDeque<u32>);
 
-impl Random for Script {
+impl Random for RecordedRandom {
     fn below(&mut self, bound: NonZeroU32) -> u32 {
         if pins::has_diverged() {
             return self.0.pop_front().unwrap_or(0) % bound;
@@ -134,7 +134,7 @@ impl Replica {
             fixed.as_ref().and_then(|fixed| fixed.find(member)).or(recorded)
         };
         let draws = expected("random").and_then(Value::as_array).into_iter().flatten();
-        let mut random = Script(draws.map(integer).collect::<Result<_, _>>()?);
+        let mut random = RecordedRandom(draws.map(integer).collect::<Result<_, _>>()?);
         let before = self.file.clone();
         self.writes = 0;
 
@@ -173,7 +173,7 @@ impl Replica {
     fn run(
         &mut self,
         step: &Fields<'_>,
-        random: &mut Script,
+        random: &mut RecordedRandom,
     ) -> Result<Result<Value, &'static str>, String> {
         let op = step.string("op")?;
         match op {
@@ -224,7 +224,7 @@ impl Replica {
     fn start(
         &mut self,
         epoch: i32,
-        random: &mut Script,
+        random: &mut RecordedRandom,
     ) -> Result<Result<Value, &'static str>, String> {
         self.quorum = None;
         let stored = self.file.as_ref().map(|file| ElectionState::from_file(file.as_bytes()));
@@ -256,7 +256,7 @@ impl Replica {
         quorum: &mut QuorumState,
         op: &str,
         step: &Fields<'_>,
-        random: &mut Script,
+        random: &mut RecordedRandom,
     ) -> Result<Option<Result<Entered, TransitionError>>, String> {
         let (latest, now) = (self.latest(), self.now);
         let kind = quorum.state().kind();

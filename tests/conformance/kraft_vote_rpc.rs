@@ -26,10 +26,10 @@ pub(crate) const SUBJECT: Subject =
 
 fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let initial = scenario.object("initial")?;
-    let mut random = script(&initial, None)?;
+    let mut random = recorded_random(&initial, None)?;
     let mut host = start(scenario, &mut random)?;
     let end = scenario.find("deviation_from_step").map(integer::<usize>).transpose()?;
-    let mut last = Last::default();
+    let mut last = ExpectedState::default();
     host.execute_effects(&mut random);
     last.compare(&initial, None, &mut host, &random)
         .map_err(|error| format!("initial: {error}"))?;
@@ -51,7 +51,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     Ok(Outcome::AsKafka)
 }
 
-fn start(scenario: &Fields<'_>, random: &mut Script) -> Result<Host, String> {
+fn start(scenario: &Fields<'_>, random: &mut RecordedRandom) -> Result<Host, String> {
     let config = scenario.object("config")?;
     let name = |field| -> Result<&str, String> { config.string(field) };
     name("topic_name")?;
@@ -109,9 +109,9 @@ fn start(scenario: &Fields<'_>, random: &mut Script) -> Result<Host, String> {
 }
 
 /// The random values that Kafka generated in a step, in order, each as bound and value.
-pub(crate) struct Script(VecDeque<(u32, u32)>);
+pub(crate) struct RecordedRandom(VecDeque<(u32, u32)>);
 
-impl Random for Script {
+impl Random for RecordedRandom {
     fn below(&mut self, bound: NonZeroU32) -> u32 {
         if pins::has_diverged() {
             return self.0.pop_front().map_or(0, |(_, draw)| draw % bound);
@@ -122,10 +122,13 @@ impl Random for Script {
     }
 }
 
-fn script<'a>(step: &Fields<'a>, fixed: Option<&Fields<'a>>) -> Result<Script, String> {
+fn recorded_random<'a>(
+    step: &Fields<'a>,
+    fixed: Option<&Fields<'a>>,
+) -> Result<RecordedRandom, String> {
     let draws = expected("random", step, fixed).and_then(Value::as_array).into_iter().flatten();
     let draws = draws.map(|draw| Ok((integer(&draw["bound"])?, integer(&draw["value"])?)));
-    Ok(Script(draws.collect::<Result<_, String>>()?))
+    Ok(RecordedRandom(draws.collect::<Result<_, String>>()?))
 }
 
 /// Returns a field of the expected output, from `expect_fixed` if that has the field.
@@ -134,11 +137,11 @@ fn expected<'a>(member: &str, step: &Fields<'a>, fixed: Option<&Fields<'a>>) -> 
     fixed.and_then(|fixed| fixed.find(member)).or(recorded).filter(|value| !value.is_null())
 }
 
-fn run_step(step: &Fields<'_>, host: &mut Host, last: &mut Last) -> Result<(), String> {
+fn run_step(step: &Fields<'_>, host: &mut Host, last: &mut ExpectedState) -> Result<(), String> {
     let deviates = pins::deviate_as_labelled(step);
     let fixed = step.find("expect_fixed").map(Fields::of).transpose()?;
     let fixed = fixed.as_ref();
-    let mut random = script(step, fixed)?;
+    let mut random = recorded_random(step, fixed)?;
 
     if step.string("op")? == "advance_time" {
         host.advance(step.integer("ms")?);
@@ -207,12 +210,12 @@ fn check_deadline<'a>(
 
 /// The last expected quorum state and log state. A step lists them only when they change.
 #[derive(Default)]
-struct Last {
+struct ExpectedState {
     state: Option<Value>,
     log: Option<Value>,
 }
 
-impl Last {
+impl ExpectedState {
     fn reset(&mut self) {
         *self = Self::default();
     }
@@ -222,7 +225,7 @@ impl Last {
         step: &Fields<'a>,
         fixed: Option<&Fields<'a>>,
         host: &mut Host,
-        random: &Script,
+        random: &RecordedRandom,
     ) -> Result<(), String> {
         let of = |member: &str| expected(member, step, fixed);
         of("fatal").map_or(Ok(()), |fatal| Err(format!("Kafka stops here: {fatal}")))?;

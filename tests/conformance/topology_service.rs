@@ -330,7 +330,7 @@ impl Replay {
         }
         same("operations under way", &0, &broker.manager.operation_count())?;
         for (group_id, group) in &broker.log.latest.0 {
-            if let StoredEpoch::Held(epoch) = group.belief.stored {
+            if let StoredEpoch::Held(epoch) = group.description_epochs.stored {
                 let held = broker.plugin.description_epoch(group_id);
                 same(&format!("lost: {group_id}"), &Some(epoch.get()), &held)?;
             }
@@ -473,7 +473,7 @@ fn initial_group(group: &Value) -> Result<Group, String> {
     given.epoch = fields.integer("group_epoch")?;
     given.current = optional_topology_epoch(fields.value("topology_epoch")?)?;
     if given.is_streams() {
-        given.belief = description_epochs(&fields)?;
+        given.description_epochs = description_epochs(&fields)?;
     }
     given.has_offsets = fields.integer::<u32>("committed_offsets")?
         + fields.integer::<u32>("pending_transactional_offsets")?
@@ -487,7 +487,7 @@ fn latest_state(group: Option<&Group>) -> Value {
     };
     let mut state = json!({"type": group.kind, "is_empty": group.members.is_empty()});
     if group.is_streams() {
-        let (stored, failed) = group.belief.to_record();
+        let (stored, failed) = group.description_epochs.to_record();
         state["group_epoch"] = group.epoch.into();
         state["topology_epoch"] = group.current.map_or(-1, TopologyEpoch::get).into();
         state["stored_description_topology_epoch"] = stored.into();

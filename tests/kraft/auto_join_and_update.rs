@@ -42,7 +42,7 @@ pub(crate) fn requests_within(
         for _ in 0..2 {
             let (leader_id, epoch) =
                 (host.leader_id().expect("has a leader"), host.role_and_epoch().1);
-            for (correlation, to, request) in host.sent() {
+            for (correlation, to, request) in host.take_requests() {
                 assert_eq!(to.id, leader_id);
                 if matches!(request, Request::Fetch(_)) {
                     host.respond(
@@ -168,7 +168,7 @@ fn a_controller_with_a_new_disk_replaces_its_old_voter_entry() {
         [(PERIOD_MS, Request::RemoveVoter(old))]
     );
     // The fetched `VotersRecord` is the result of the `RemoveRaftVoter` request.
-    let (correlation, ..) = host.only_sent();
+    let (correlation, ..) = host.take_only_request();
     let rest = ControlRecord::Voters(VoterSet::new([2, 3].map(voter)));
     let content =
         BatchContent::Encoded { bytes: Bytes::from_static(b"batch"), control: Some(vec![rest]) };
@@ -212,28 +212,28 @@ fn an_update_waits_for_the_in_flight_fetch_and_resets_the_fetch_timeout() {
     let mut host = start(config.clone(), disk(&[1, 2, 3]));
     for ms in [1_500, 1_500] {
         host.tick();
-        let (fetch, ..) = host.only_sent();
+        let (fetch, ..) = host.take_only_request();
         host.advance(ms);
         host.respond(fetch, fetch_response(2, 5, empty_fetch_response(None)));
     }
     host.tick();
-    let (fetch, ..) = host.only_sent();
+    let (fetch, ..) = host.take_only_request();
     host.advance(1_000);
     host.advance(200);
-    assert_eq!(host.sent(), [], "the update is due, but a fetch is in flight");
+    assert_eq!(host.take_requests(), [], "the update is due, but a fetch is in flight");
     host.respond(fetch, fetch_response(2, 5, empty_fetch_response(None)));
     host.tick();
-    let (update, to, request) = host.only_sent();
+    let (update, to, request) = host.take_only_request();
     let Request::UpdateVoter(requested) = request else { panic!("{request:?}") };
     assert_eq!((to.id, requested.leader_epoch, requested.voter), (2, 5, key(1)));
     assert_eq!(requested.endpoints, config.quorum.local_endpoints);
     host.advance(700);
-    assert_eq!(host.sent(), []);
+    assert_eq!(host.take_requests(), []);
     host.respond(update, update_response(ErrorCode::None, 2, 5));
     let EpochState::Follower(follower) = host.replica.inspect().state() else { panic!() };
     assert_eq!(follower.remaining_fetch_ms(host.now), 2_000);
     host.tick();
-    assert!(matches!(host.only_sent().2, Request::Fetch(_)));
+    assert!(matches!(host.take_only_request().2, Request::Fetch(_)));
 }
 
 /// testFollowerSendsUpdateVoter, KAFKA-16538.
@@ -262,7 +262,7 @@ fn a_voter_follows_the_new_leader_in_an_update_response() {
     assert!(matches!(requested[..], [(PERIOD_MS, Request::UpdateVoter(_))]), "{requested:?}");
     assert_eq!((host.role_and_epoch(), host.leader_id()), ((Follower, 6), Some(3)));
     host.tick();
-    let (_, to, request) = host.only_sent();
+    let (_, to, request) = host.take_only_request();
     assert!(to.id == 3 && matches!(request, Request::Fetch(_)), "{to:?}, {request:?}");
 }
 
@@ -278,7 +278,7 @@ fn an_outdated_voter_entry_is_updated_at_the_end_of_the_next_period() {
     let content =
         BatchContent::Encoded { bytes: Bytes::from_static(b"batch"), control: Some(vec![voters]) };
     let records = vec![LogBatch { base_offset: 10, last_offset: 10, epoch: 5, content }];
-    let (fetch, ..) = host.only_sent();
+    let (fetch, ..) = host.take_only_request();
     host.respond(
         fetch,
         fetch_response(2, 5, FetchedRecords { records, ..empty_fetch_response(None) }),
@@ -304,11 +304,11 @@ fn the_add_voter_retry_delay_depends_on_the_error_code() {
         let mut host = start(config, disk(&[2, 3]));
         let response = Response::AddVoter(error);
         assert_eq!(requests_within(&mut host, PERIOD_MS - 500, &response), []);
-        let (fetch, ..) = host.only_sent();
+        let (fetch, ..) = host.take_only_request();
         host.now = host.now.saturating_add(500);
         host.respond(fetch, fetch_response(2, 5, empty_fetch_response(None)));
         host.tick();
-        let (join, _, request) = host.only_sent();
+        let (join, _, request) = host.take_only_request();
         assert!(matches!(request, Request::AddVoter(_)), "{request:?}");
         host.now = host.now.saturating_add(1_000);
         host.respond(join, response.clone());

@@ -39,7 +39,7 @@ fn candidate() -> (Host, [Correlation; 2]) {
 fn vote_requests(host: &mut Host, is_pre_vote: bool) -> [Correlation; 2] {
     host.effects.clear();
     host.tick();
-    let requested = host.sent();
+    let requested = host.take_requests();
     let epoch = host.role_and_epoch().1;
     let [(two, to_two, Request::Vote(one)), (three, to_three, Request::Vote(other))] =
         &requested[..]
@@ -110,7 +110,7 @@ fn cluster_authorization_failed_is_fatal() {
 
     let mut host = Host::unattached();
     host.elect(&[2]);
-    let two = host.sent()[0].0;
+    let two = host.take_requests()[0].0;
     check(host, two, Response::BeginQuorumEpoch(Answer::failed(error)));
 
     let mut host = Host::leader();
@@ -118,12 +118,12 @@ fn cluster_authorization_failed_is_fatal() {
     host.tick();
     assert_eq!(host.role_and_epoch(), (Resigned, 6));
     host.tick();
-    let two = host.sent()[0].0;
+    let two = host.take_requests()[0].0;
     check(host, two, Response::EndQuorumEpoch(Answer::failed(error)));
 
     let mut host = Host::follower();
     host.tick();
-    let two = host.sent()[0].0;
+    let two = host.take_requests()[0].0;
     check(host, two, Response::Fetch(Answer::failed(error)));
 }
 
@@ -137,7 +137,8 @@ fn an_uncommitted_voter_set_counts_in_an_election() {
     let mut host = Host::start(config(), disk);
     host.advance(1_000);
     host.tick();
-    let requested: Vec<_> = host.sent().into_iter().map(|(it, to, _)| (it, to.id)).collect();
+    let requested: Vec<_> =
+        host.take_requests().into_iter().map(|(it, to, _)| (it, to.id)).collect();
     assert_eq!(requested.iter().map(|(_, id)| *id).collect::<Vec<_>>(), [2, 3, 4]);
     host.respond(requested[0].0, vote_response(true, 5));
     assert_eq!(host.role_and_epoch(), (Prospective, 5), "two of four");
@@ -163,7 +164,7 @@ fn a_voter_without_known_endpoints_gets_no_request() {
     host.tick();
     host.effects.clear();
     host.tick();
-    let (_, to, _) = host.only_sent();
+    let (_, to, _) = host.take_only_request();
     assert_eq!((to.id, host.replica.fatal()), (2, None));
 }
 
@@ -184,9 +185,9 @@ fn a_vote_request_with_an_invalid_voter_key_is_retried_after_a_backoff() {
     host.respond(two, Response::Vote(peer_response(ErrorCode::InvalidVoterKey, None, 6, false)));
     host.tick();
     host.advance(19);
-    assert_eq!((host.sent(), host.role_and_epoch()), (Vec::new(), (Candidate, 6)));
+    assert_eq!((host.take_requests(), host.role_and_epoch()), (Vec::new(), (Candidate, 6)));
     host.advance(1);
-    let (_, to, request) = host.only_sent();
+    let (_, to, request) = host.take_only_request();
     assert!(to.id == 2 && matches!(request, Request::Vote(_)), "{request:?}");
 }
 
@@ -223,7 +224,7 @@ fn a_leader_without_endpoints_is_followed_once_its_endpoints_are_known() {
     assert_eq!(host.replica.leader_id(), Some(4));
     host.effects.clear();
     host.tick();
-    let (correlation, to, _) = host.only_sent();
+    let (correlation, to, _) = host.take_only_request();
     assert!(to.id < 0, "it fetches from a bootstrap server, not {to:?}");
 
     // The bootstrap server is that leader, and has no new records.
@@ -293,7 +294,7 @@ fn a_prospective_voter_keeps_requesting_votes_during_shutdown_without_spinning()
         }
     }
     assert!(host.effects.contains(&ReplicaEffect::ShutdownCompleted { is_graceful: false }));
-    assert!(host.sent().iter().any(|(_, _, request)| matches!(request, Request::Vote(_))));
+    assert!(host.take_requests().iter().any(|(_, _, request)| matches!(request, Request::Vote(_))));
     // Two voters get a new request after each timeout of two seconds.
     assert!(wake_ups < 100, "{wake_ups}");
 }

@@ -49,7 +49,7 @@ pub(super) fn diverging(offset: i64, epoch: i32) -> FetchedRecords<Vec<LogBatch>
 pub(super) fn next_fetch(host: &mut Host) -> (Correlation, Node, (i64, i32), KnownHighWatermark) {
     host.effects.clear();
     host.tick();
-    let (correlation, to, request) = host.only_sent();
+    let (correlation, to, request) = host.take_only_request();
     let Request::Fetch(fetch) = request else { panic!("{request:?}") };
     let log_end = (fetch.log_end.offset, fetch.log_end.epoch);
     (correlation, to, log_end, fetch.high_watermark)
@@ -274,7 +274,7 @@ fn fetches_use_the_configured_max_bytes_and_max_wait() {
     let mut host = Host::start(config, storage(&[1, 2, 3], &[(9, 4)], led_by(2)));
     host.effects.clear();
     host.tick();
-    let (_, _, request) = host.only_sent();
+    let (_, _, request) = host.take_only_request();
     let Request::Fetch(fetch) = request else { panic!("{request:?}") };
     assert_eq!((fetch.max_bytes, fetch.max_wait_ms, fetch.replica), (12_345, 77, key(1)));
     assert_eq!(fetch.leader_epoch, 5);
@@ -311,7 +311,7 @@ fn records_are_acknowledged_once_they_are_durable() {
     let mut host = Host::follower();
     host.effects.clear();
     host.tick();
-    let (correlation, _, request) = host.only_sent();
+    let (correlation, _, request) = host.take_only_request();
     assert_eq!(fetch_offset(&request), 10);
 
     let response = fetch_response(2, 5, records(vec![batch(10, 12, 5)], 10));
@@ -325,10 +325,10 @@ fn records_are_acknowledged_once_they_are_durable() {
     assert_eq!(flush, Some(13));
     // No fetch acknowledges the records until the flush completes.
     host.tick();
-    assert_eq!(host.sent(), []);
+    assert_eq!(host.take_requests(), []);
     host.replica.flushed(13, &mut ZeroRandom, host.now);
     host.tick();
-    let (_, _, request) = host.only_sent();
+    let (_, _, request) = host.take_only_request();
     assert_eq!(fetch_offset(&request), 13);
 }
 
@@ -345,7 +345,7 @@ fn batches_that_do_not_continue_the_log_are_not_appended() {
         let mut host = Host::follower();
         host.effects.clear();
         host.tick();
-        let (correlation, ..) = host.only_sent();
+        let (correlation, ..) = host.take_only_request();
         host.respond(correlation, fetch_response(2, 5, records(vec![invalid], 10)));
         assert_eq!(host.replica.log().end_offset(), 10);
         assert_eq!(host.replica.fatal(), None);
@@ -357,7 +357,7 @@ fn a_diverging_log_is_truncated_before_the_next_fetch() {
     let mut host = Host::follower();
     host.effects.clear();
     host.tick();
-    let (correlation, ..) = host.only_sent();
+    let (correlation, ..) = host.take_only_request();
     host.respond(correlation, fetch_response(2, 5, diverging(7, 4)));
     assert!(
         host.effects.contains(&ReplicaEffect::Truncate { end_offset: 7 }),
@@ -366,10 +366,10 @@ fn a_diverging_log_is_truncated_before_the_next_fetch() {
     );
     host.effects.clear();
     host.tick();
-    assert_eq!(host.sent(), []);
+    assert_eq!(host.take_requests(), []);
     host.replica.truncated(7, &mut ZeroRandom, host.now);
     host.tick();
-    let (_, _, request) = host.only_sent();
+    let (_, _, request) = host.take_only_request();
     assert_eq!(fetch_offset(&request), 7);
 }
 
@@ -378,10 +378,10 @@ fn a_divergence_below_the_high_watermark_is_fatal() {
     let mut host = Host::follower();
     host.effects.clear();
     host.tick();
-    let (correlation, ..) = host.only_sent();
+    let (correlation, ..) = host.take_only_request();
     host.respond(correlation, fetch_response(2, 5, empty_fetch_response(Some(10))));
     host.tick();
-    let (correlation, ..) = host.only_sent();
+    let (correlation, ..) = host.take_only_request();
     host.respond(correlation, fetch_response(2, 5, diverging(7, 4)));
     let expected = Fatal::Diverged { offset: 7, high_watermark: 10 };
     assert_eq!(host.replica.fatal(), Some(&expected));
@@ -398,7 +398,7 @@ fn a_negative_high_watermark_is_unknown() {
     let mut host = Host::follower();
     host.effects.clear();
     host.tick();
-    let (correlation, ..) = host.only_sent();
+    let (correlation, ..) = host.take_only_request();
     host.respond(correlation, fetch_response(2, 5, empty_fetch_response(Some(-1))));
     assert_eq!(host.replica.inspect().state().high_watermark(), None);
     assert_eq!(host.effects, []);
@@ -416,12 +416,12 @@ fn no_election_starts_during_a_truncation() {
     host.effects.clear();
 
     host.advance(2_000);
-    assert_eq!(host.sent(), []);
+    assert_eq!(host.take_requests(), []);
     assert_eq!(host.replica.role(), Follower);
     host.replica.truncated(7, &mut ZeroRandom, host.now);
     host.tick();
     host.tick();
-    let votes = host.sent();
+    let votes = host.take_requests();
     assert!(!votes.is_empty());
     for (_, _, request) in votes {
         assert!(
@@ -487,11 +487,11 @@ fn the_high_watermark_does_not_fall_with_a_new_leader() {
     // It leads, resigns, and follows another leader, which knows a lower high watermark.
     host.advance(2_000);
     host.tick();
-    let (correlation, ..) = host.sent().pop().expect("a vote request is sent");
+    let (correlation, ..) = host.take_requests().pop().expect("a vote request is sent");
     host.respond(correlation, vote_response(true, 5));
     host.effects.clear();
     host.tick();
-    let (correlation, ..) = host.sent().pop().expect("a vote request is sent");
+    let (correlation, ..) = host.take_requests().pop().expect("a vote request is sent");
     host.respond(correlation, vote_response(true, 6));
     assert_eq!(host.replica.role(), Leader);
     host.tick();

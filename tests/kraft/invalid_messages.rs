@@ -126,7 +126,7 @@ fn the_preferred_successor_gets_the_pre_votes_of_the_others() {
     other.end_quorum_epoch(2, 5, &[1, 3, 4, 5]);
     first.tick();
     first.tick();
-    for (correlation, to, request) in first.sent() {
+    for (correlation, to, request) in first.take_requests() {
         let Request::Vote(vote) = request else { continue };
         // Replicas 3, 4 and 5 differ only in their ids. The resigned leader also grants.
         let vote = VoteRequest { voter: Some(key(3)), ..vote };
@@ -249,7 +249,7 @@ fn a_replica_that_is_wrongly_named_as_leader_knows_no_leader() {
         let mut host = Host::unattached();
         host.effects.clear();
         host.tick();
-        let (correlation, ..) = host.only_sent();
+        let (correlation, ..) = host.take_only_request();
         let body = empty_fetch_response(None);
         let (error, leader_id) = (ErrorCode::NotLeaderOrFollower, Some(1));
         let partition = PartitionAnswer { error, leader_id, epoch, body };
@@ -302,7 +302,7 @@ fn a_response_that_names_another_leader_of_the_same_epoch_is_ignored() {
         let mut host = Host::follower();
         host.effects.clear();
         host.tick();
-        let (correlation, to, _) = host.only_sent();
+        let (correlation, to, _) = host.take_only_request();
         assert_eq!(to, node(2));
         let partition = PartitionAnswer {
             error,
@@ -318,11 +318,11 @@ fn a_response_that_names_another_leader_of_the_same_epoch_is_ignored() {
         assert_eq!((state.kind(), state.leader_id()), (Follower, Some(2)));
         // Another node gets a request meanwhile, and the leader again after its backoff.
         host.tick();
-        let (correlation, to, _) = host.only_sent();
+        let (correlation, to, _) = host.take_only_request();
         assert!(to.id < 0, "{to:?}");
         host.respond(correlation, Response::Failed(ErrorCode::BrokerNotAvailable));
         host.advance(20);
-        let (_, to, _) = host.only_sent();
+        let (_, to, _) = host.take_only_request();
         assert_eq!(to, node(2));
     }
 }

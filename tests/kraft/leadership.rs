@@ -21,7 +21,7 @@ fn acknowledged_leader() -> Host {
 
 /// Responds to all sent `BeginQuorumEpoch` requests. Returns the ids of their destinations.
 fn acknowledge(host: &mut Host) -> Vec<i32> {
-    let requests = host.sent().into_iter().map(|(correlation, to, request)| {
+    let requests = host.take_requests().into_iter().map(|(correlation, to, request)| {
         assert!(matches!(request, Request::BeginQuorumEpoch(_)), "{request:?}");
         (correlation, to.id)
     });
@@ -58,7 +58,7 @@ fn a_voter_that_does_not_fetch_gets_begin_quorum_epoch_every_half_fetch_timeout(
 fn a_leader_has_a_deadline_for_resending_begin_quorum_epoch() {
     let mut host = Host::unattached();
     host.elect(&[2]);
-    assert_eq!(host.sent().len(), 2, "they have just been notified");
+    assert_eq!(host.take_requests().len(), 2, "they have just been notified");
     assert_eq!(host.replica.next_deadline(), Some(host.now.saturating_add(1_000)));
 }
 
@@ -160,7 +160,7 @@ fn a_snapshot_fetch_counts_for_check_quorum() {
 fn a_voter_that_is_removed_may_still_respond() {
     let mut host = Host::unattached();
     host.elect(&[2]);
-    let requests = host.sent();
+    let requests = host.take_requests();
     host.serve_fetch(&fetch_request(2, (13, 6), 6));
     let id = host.request_id();
     let request = RemoveVoter { cluster_id: None, voter: key(3) };

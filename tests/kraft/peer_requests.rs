@@ -33,14 +33,14 @@ fn connection_failure() -> Response {
 /// Runs the due timers. Returns the correlation id and destination of the only request sent.
 fn only_request(host: &mut Host) -> (Correlation, i32) {
     host.tick();
-    let (correlation, to, _) = host.only_sent();
+    let (correlation, to, _) = host.take_only_request();
     (correlation, to.id)
 }
 
 /// Asserts that no request is sent now, and that the next deadline is in `ms` milliseconds.
 fn assert_idle_for(host: &mut Host, ms: i64) {
     host.tick();
-    assert_eq!(host.sent(), []);
+    assert_eq!(host.take_requests(), []);
     assert_eq!(host.replica.next_deadline(), Some(host.now.saturating_add(ms)));
 }
 
@@ -149,11 +149,11 @@ fn an_observer_alternates_between_its_leader_and_a_bootstrap_server() {
     host.effects.clear();
     for _ in 0..4 {
         host.tick();
-        let (correlation, to, _) = host.only_sent();
+        let (correlation, to, _) = host.take_only_request();
         requested.push(to.id);
         correlations.push(correlation);
         host.advance(499);
-        assert_eq!(host.sent(), [], "a fetch is in flight");
+        assert_eq!(host.take_requests(), [], "a fetch is in flight");
         host.now = host.now.saturating_add(1);
     }
     assert_eq!(requested, [2, -2, 2, -2]);
@@ -169,14 +169,14 @@ fn an_observer_that_finds_its_leader_again_fetches_from_it_regardless_of_its_tim
     let (correlation, ..) = next_fetch(&mut host);
     host.respond(correlation, Response::Failed(ErrorCode::BrokerNotAvailable));
     host.advance(10_000);
-    let (correlation, to, _) = host.only_sent();
+    let (correlation, to, _) = host.take_only_request();
     assert_eq!(to, node(2), "the backoff has expired");
     host.respond(correlation, Response::Failed(ErrorCode::BrokerNotAvailable));
     let (correlation, to, ..) = next_fetch(&mut host);
     assert_eq!(to.id, -2);
     host.respond(correlation, not_leader(Some(2), 5));
     host.advance(20);
-    assert_eq!(host.only_sent().1, node(2));
+    assert_eq!(host.take_only_request().1, node(2));
 }
 
 /// An observer is not woken by timers that it does not act on. Kafka's observer spins.
@@ -200,14 +200,14 @@ fn an_observer_that_waits_for_a_response_does_not_spin() {
 fn an_observer_without_voters_discovers_the_leader_from_a_bootstrap_server() {
     let mut host = Host::start(config(), static_storage(&[], &[], unknown(0)));
     host.tick();
-    let (correlation, to, request) = host.only_sent();
+    let (correlation, to, request) = host.take_only_request();
     assert_eq!(to.id, -2);
     let Request::Fetch(fetch) = request else { panic!("{request:?}") };
     assert_eq!((fetch.leader_epoch, fetch.log_end), (0, OffsetAndEpoch::new(0, 0)));
     host.respond(correlation, not_leader(Some(3), 4));
     assert_eq!((host.role_and_epoch(), host.leader_id()), ((Follower, 4), Some(3)));
     host.tick();
-    let (_, to, _) = host.only_sent();
+    let (_, to, _) = host.take_only_request();
     assert_eq!(to, node(3), "its endpoint is in the response, not among the voters");
 }
 
@@ -242,7 +242,7 @@ fn a_replica_that_cannot_reach_its_leader_keeps_fetching_from_others() {
         host.effects.clear();
         host.tick();
         for _ in 0..20 {
-            let (correlation, to, request) = host.only_sent();
+            let (correlation, to, request) = host.take_only_request();
             assert!(to.id < 0 && matches!(request, Request::Fetch(_)), "{to:?}: {request:?}");
             host.respond(correlation, fetch_response(2, 6, empty_fetch_response(None)));
             host.advance(500);

@@ -231,7 +231,7 @@ impl Host {
             assert_eq!(self.role_and_epoch().0, role);
             self.tick();
             let epoch = self.role_and_epoch().1;
-            for (correlation, to, _) in self.sent() {
+            for (correlation, to, _) in self.take_requests() {
                 if self.role_and_epoch().0 == role && voters.contains(&to.id) {
                     self.respond(correlation, vote_response(true, epoch));
                 }
@@ -254,7 +254,7 @@ impl Host {
         let epoch = self.replica.epoch();
         self.effects.clear();
         self.tick();
-        let (correlation, to, _) = self.only_sent();
+        let (correlation, to, _) = self.take_only_request();
         assert_eq!(to.id, leader_id);
         self.respond(correlation, fetch_response(leader_id, epoch, body));
     }

@@ -75,19 +75,19 @@ fn end_quorum_epoch_is_sent_to_every_voter_until_it_responds() {
     host.tick();
     host.effects.clear();
     host.tick();
-    let sent = host.sent();
+    let sent = host.take_requests();
     assert_eq!(sent.iter().map(|(_, to, _)| to.id).collect::<Vec<_>>(), [2, 3]);
     let acknowledgement =
         || Response::EndQuorumEpoch(peer_response(ErrorCode::None, Some(1), 6, ()));
     host.respond(sent[0].0, acknowledgement());
     host.advance(299);
-    assert_eq!(host.sent(), []);
+    assert_eq!(host.take_requests(), []);
     host.advance(1);
-    let (retry, to, _) = host.only_sent();
+    let (retry, to, _) = host.take_only_request();
     assert_eq!(to.id, 3);
     host.respond(retry, acknowledgement());
     host.advance(300);
-    assert_eq!(host.sent(), []);
+    assert_eq!(host.take_requests(), []);
 }
 
 /// testResignInOlderEpochIgnored, testCannotResignWithLargerEpochThanCurrentEpoch,
@@ -245,7 +245,7 @@ fn the_only_voter_fails_waiting_requests_when_it_shuts_down() {
     let id = host.request_id();
     host.replica.handle_add_voter(id, &request, &mut ZeroRandom, host.now);
     host.execute_effects();
-    assert!(matches!(host.only_sent().2, Request::ApiVersions));
+    assert!(matches!(host.take_only_request().2, Request::ApiVersions));
     host.replica.shut_down(5_000, host.now);
     host.tick();
     let done = ReplicaEffect::ShutdownCompleted { is_graceful: true };

@@ -58,7 +58,7 @@ fn downloading() -> (Host, Correlation) {
 fn next_request(host: &mut Host) -> (Correlation, i32, Request) {
     host.effects.clear();
     host.tick();
-    let (correlation, to, request) = host.only_sent();
+    let (correlation, to, request) = host.take_only_request();
     (correlation, to.id, request)
 }
 
@@ -277,7 +277,7 @@ fn fetch_snapshot_uses_the_configured_max_bytes() {
     host.fetch(2, FetchedRecords { snapshot: Some(SNAPSHOT), ..empty_fetch_response(None) });
     host.effects.clear();
     host.tick();
-    let (_, to, request) = host.only_sent();
+    let (_, to, request) = host.take_only_request();
     assert_eq!(to, node(2));
     assert!(matches!(request, Request::FetchSnapshot(fetch) if fetch.max_bytes == 777));
 }
@@ -288,13 +288,13 @@ fn a_snapshot_replaces_the_log() {
     host.respond(correlation, chunk_at(0, 60, 100));
     host.effects.clear();
     host.tick();
-    let (correlation, _, request) = host.only_sent();
+    let (correlation, _, request) = host.take_only_request();
     assert!(matches!(request, Request::FetchSnapshot(fetch) if fetch.position == 60));
     host.respond(correlation, chunk_at(60, 40, 100));
     assert!(host.effects.contains(&ReplicaEffect::InstallSnapshot(SNAPSHOT)), "{:?}", host.effects);
     host.effects.clear();
     host.tick();
-    assert_eq!(host.sent(), [], "nothing is fetched before the snapshot is installed");
+    assert_eq!(host.take_requests(), [], "nothing is fetched before the snapshot is installed");
 
     let four = VoterSet::new([1, 2, 3, 4].map(voter));
     let records = vec![ControlRecord::KRaftVersion(KRaftVersion::V1), ControlRecord::Voters(four)];
@@ -305,7 +305,7 @@ fn a_snapshot_replaces_the_log() {
     assert_eq!((host.replica.log().start_offset(), host.replica.log().high_watermark()), (50, 50));
     host.effects.clear();
     host.tick();
-    let (_, _, request) = host.only_sent();
+    let (_, _, request) = host.take_only_request();
     assert!(matches!(request, Request::Fetch(fetch) if fetch.log_end == SNAPSHOT));
 }
 
@@ -332,7 +332,7 @@ fn chunks_that_were_not_requested_are_ignored() {
         assert_eq!(host.replica.fatal(), None);
         // The chunk is requested again after the backoff.
         host.advance(20);
-        let (_, to, request) = host.only_sent();
+        let (_, to, request) = host.take_only_request();
         assert_eq!(to, node(2));
         let Request::FetchSnapshot(fetch) = request else { panic!("{request:?}") };
         assert_eq!((fetch.snapshot, fetch.position), (SNAPSHOT, 0));
@@ -348,7 +348,7 @@ fn a_snapshot_that_is_not_ahead_of_the_log_is_not_loaded() {
         let mut host = Host::follower();
         host.effects.clear();
         host.tick();
-        let (correlation, ..) = host.only_sent();
+        let (correlation, ..) = host.take_only_request();
         let body = FetchedRecords {
             high_watermark: Some(10),
             log_start_offset: 8,
@@ -359,7 +359,7 @@ fn a_snapshot_that_is_not_ahead_of_the_log_is_not_loaded() {
         host.respond(correlation, fetch_response(2, 5, body));
         assert_eq!(host.effects, []);
         host.advance(20);
-        let (_, _, request) = host.only_sent();
+        let (_, _, request) = host.take_only_request();
         assert!(matches!(request, Request::Fetch(_)), "{request:?}");
     }
 }
@@ -371,12 +371,12 @@ fn a_longer_snapshot_of_an_earlier_epoch_replaces_uncommitted_records() {
     let mut host = Host::follower();
     host.effects.clear();
     host.tick();
-    let (correlation, ..) = host.only_sent();
+    let (correlation, ..) = host.take_only_request();
     let snapshot = OffsetAndEpoch::new(90, 3);
     let body = FetchedRecords { snapshot: Some(snapshot), ..empty_fetch_response(Some(95)) };
     host.respond(correlation, fetch_response(2, 5, body));
     host.tick();
-    let (correlation, ..) = host.only_sent();
+    let (correlation, ..) = host.take_only_request();
     let bytes = Bytes::from_static(b"all");
     host.respond(
         correlation,
@@ -395,7 +395,7 @@ fn a_snapshot_that_the_log_has_overtaken_is_dropped() {
     let (mut host, correlation) = downloading();
     host.respond(correlation, Response::Failed(ErrorCode::BrokerNotAvailable));
     host.tick();
-    let (correlation, to, _) = host.only_sent();
+    let (correlation, to, _) = host.take_only_request();
     assert!(to.id < 0, "{to:?}");
     let content = BatchContent::Encoded { bytes: Bytes::new(), control: None };
     let batch = LogBatch { base_offset: 10, last_offset: 50, epoch: 5, content };
@@ -404,7 +404,7 @@ fn a_snapshot_that_the_log_has_overtaken_is_dropped() {
     assert!(host.effects.contains(&ReplicaEffect::DropSnapshot), "{:?}", host.effects);
     host.effects.clear();
     host.advance(20);
-    let (_, _, request) = host.only_sent();
+    let (_, _, request) = host.take_only_request();
     assert!(matches!(request, Request::Fetch(fetch) if fetch.log_end.offset == 51));
 }
 
@@ -415,7 +415,7 @@ fn a_snapshot_installation_completes_after_an_epoch_change() {
     host.fetch(2, FetchedRecords { snapshot: Some(SNAPSHOT), ..empty_fetch_response(Some(5)) });
     host.effects.clear();
     host.tick();
-    let (correlation, ..) = host.only_sent();
+    let (correlation, ..) = host.take_only_request();
     let bytes = Bytes::from_static(b"snapshot");
     let body = FetchedSnapshot { snapshot: SNAPSHOT, size: 8, position: 0, bytes };
     host.respond(

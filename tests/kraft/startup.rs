@@ -89,7 +89,7 @@ fn a_replica_without_id_fetches_with_a_negative_id() {
     let mut host = Host::start(config, storage(&[2, 3], &[], led_by(2, 5)));
     assert!(host.replica.is_observer());
     host.tick();
-    let (_, _, request) = host.only_sent();
+    let (_, _, request) = host.take_only_request();
     assert!(matches!(request, Request::Fetch(fetch) if fetch.replica.id == -1));
 }
 
@@ -105,7 +105,7 @@ fn a_replica_without_bootstrap_servers_or_voters_does_not_start() {
     let disk = static_storage(&[2, 3], &[], unknown(0));
     let mut host = Host::start(config, disk);
     host.tick();
-    assert_eq!(host.only_sent().1, node(2));
+    assert_eq!(host.take_only_request().1, node(2));
 }
 
 /// KAFKA-17642: Kafka fails to start in this case.

@@ -18,11 +18,11 @@ fn loaded_snapshots(host: &Host) -> Vec<OffsetAndEpoch> {
     loaded_snapshots.collect()
 }
 
-/// A follower of 2 whose state machine applies records only when `catch_up` is called.
+/// A follower of 2 whose state machine applies records only when `acknowledge_delivery` is called.
 fn slow_follower() -> Host {
     let mut host = Host::follower();
     host.is_slow = true;
-    host.catch_up(0);
+    host.acknowledge_delivery(0);
     host
 }
 
@@ -51,14 +51,14 @@ fn a_leader_is_notified_of_its_leadership_once_it_has_applied_earlier_records() 
         let loads = loaded_snapshots(&host);
         if !loads.is_empty() {
             assert_eq!(loads, [OffsetAndEpoch::BOOTSTRAP]);
-            host.catch_up(0);
+            host.acknowledge_delivery(0);
         }
         assert_eq!(host.delivered(), [(0, end)]);
         assert_eq!(host.leader_changes(), []);
         // Applying up to the epoch start offset is not enough.
-        host.catch_up(start);
+        host.acknowledge_delivery(start);
         assert_eq!(host.leader_changes(), []);
-        host.catch_up(end);
+        host.acknowledge_delivery(end);
         assert_eq!(host.leader_changes(), [(Some(1), 6)]);
         host.tick();
         assert_eq!(host.leader_changes(), [(Some(1), 6)], "one leader change is reported");
@@ -114,11 +114,11 @@ fn a_state_machine_gets_one_delivery_at_a_time() {
         assert_eq!(host.delivered(), []);
     }
     host.effects.clear();
-    host.catch_up(4);
+    host.acknowledge_delivery(4);
     assert_eq!(host.delivered(), [(4, 9)]);
     // Applied records are not delivered again.
     host.effects.clear();
-    host.catch_up(9);
+    host.acknowledge_delivery(9);
     assert_eq!(host.delivered(), []);
 }
 
@@ -135,18 +135,18 @@ fn committed_records_are_delivered_without_a_leader_too() {
     assert!(host.grants_vote(3, 6, (10, 4), false));
     assert_eq!(host.role_and_epoch(), (Unattached, 6));
     host.effects.clear();
-    host.catch_up(4);
+    host.acknowledge_delivery(4);
     assert_eq!(host.delivered(), [(4, 9)]);
 
     let mut host = with_pending_delivery();
     host.advance(2_000);
     host.effects.clear();
     host.tick();
-    let two = host.sent()[0].0;
+    let two = host.take_requests()[0].0;
     host.respond(two, vote_response(true, 5));
     assert_eq!(host.role_and_epoch(), (Candidate, 6));
     host.effects.clear();
-    host.catch_up(4);
+    host.acknowledge_delivery(4);
     assert_eq!(host.delivered(), [(4, 9)]);
 }
 
@@ -202,10 +202,10 @@ fn a_state_machine_below_the_log_start_offset_loads_the_snapshot() {
     assert!(host.replica.snapshot_made(snapshot));
     assert!(host.replica.delete_before(snapshot));
     host.effects.clear();
-    host.catch_up(2);
+    host.acknowledge_delivery(2);
     assert_eq!((loaded_snapshots(&host), host.delivered()), (vec![snapshot], vec![]));
     host.effects.clear();
-    host.catch_up(8);
+    host.acknowledge_delivery(8);
     assert_eq!((loaded_snapshots(&host), host.delivered()), (vec![], vec![(8, 9)]));
 }
 
@@ -213,7 +213,7 @@ fn a_state_machine_below_the_log_start_offset_loads_the_snapshot() {
 fn delivery_starts_at_the_offset_that_the_state_machine_reports() {
     let mut host = Host::follower();
     host.is_slow = true;
-    host.catch_up(7);
+    host.acknowledge_delivery(7);
     host.fetch(2, empty_fetch_response(Some(9)));
     assert_eq!((loaded_snapshots(&host), host.delivered()), (vec![], vec![(7, 9)]));
 }
@@ -238,10 +238,10 @@ fn a_delivery_that_was_not_applied_is_repeated() {
     host.fetch(2, empty_fetch_response(Some(4)));
     assert_eq!(host.delivered(), [(0, 4)]);
     host.effects.clear();
-    host.catch_up(0);
+    host.acknowledge_delivery(0);
     assert_eq!(host.delivered(), [(0, 4)]);
     host.effects.clear();
-    host.catch_up(3);
+    host.acknowledge_delivery(3);
     assert_eq!(host.delivered(), [(3, 4)]);
 }
 
@@ -259,7 +259,7 @@ fn committed_records_are_delivered_by_new_and_resigned_leaders_too() {
         ((Leader, 6), None)
     );
     host.effects.clear();
-    host.catch_up(4);
+    host.acknowledge_delivery(4);
     assert_eq!(host.delivered(), [(4, 9)]);
 
     host.serve_fetch(&fetch_request(2, (13, 6), 6));
@@ -270,7 +270,7 @@ fn committed_records_are_delivered_by_new_and_resigned_leaders_too() {
         ((Resigned, 6), None)
     );
     host.effects.clear();
-    host.catch_up(9);
+    host.acknowledge_delivery(9);
     assert_eq!((host.delivered(), host.leader_changes()), (vec![(9, 13)], vec![]));
 }
 
@@ -289,10 +289,10 @@ fn a_replica_reports_the_delivery_that_it_waits_for() {
     assert_eq!((host.delivered(), host.leader_changes()), (vec![], vec![]));
     assert_eq!(waits_for(&host.replica), [ReplicaEffect::LoadSnapshot(OffsetAndEpoch::BOOTSTRAP)]);
 
-    host.catch_up(0);
+    host.acknowledge_delivery(0);
     let to = last_offset + 1;
     assert_eq!(waits_for(&host.replica), [ReplicaEffect::Deliver { from: 0, to }]);
-    host.catch_up(to);
+    host.acknowledge_delivery(to);
     assert_eq!(waits_for(&host.replica), []);
     assert_eq!(host.leader_changes(), [(Some(1), 1)]);
 }

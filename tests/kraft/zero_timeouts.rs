@@ -32,7 +32,7 @@ fn short_timeouts() -> impl Iterator<Item = ReplicaConfig> {
 
 /// Grants every vote request that was sent.
 fn grant_votes(host: &mut Host) {
-    for (correlation, _, request) in host.sent() {
+    for (correlation, _, request) in host.take_requests() {
         let Request::Vote(vote) = request else { continue };
         let (error, leader_id) = (ErrorCode::None, None);
         let partition = PartitionAnswer { error, leader_id, epoch: vote.epoch, body: true };

@@ -63,7 +63,7 @@ pub(crate) struct Host {
     pub(crate) now: Monotonic,
     /// The effects that the test has not inspected yet.
     pub(crate) effects: Vec<ReplicaEffect>,
-    /// Whether the state machine is slow: deliveries are only acknowledged by `catch_up`.
+    /// Whether the state machine is slow: only `acknowledge_delivery` completes a delivery.
     pub(crate) is_slow: bool,
     next_request: u64,
 }
@@ -127,7 +127,7 @@ impl Host {
 
     /// Acknowledges a delivery to the slow state machine, which has applied all records before
     /// `next_offset`.
-    pub(crate) fn catch_up(&mut self, next_offset: i64) {
+    pub(crate) fn acknowledge_delivery(&mut self, next_offset: i64) {
         self.applied(next_offset);
         self.execute_effects();
     }
@@ -210,7 +210,7 @@ impl Host {
     }
 
     /// Drains the recorded effects, and returns the requests that were sent.
-    pub(crate) fn sent(&mut self) -> Vec<(Correlation, Node, Request)> {
+    pub(crate) fn take_requests(&mut self) -> Vec<(Correlation, Node, Request)> {
         let effects = std::mem::take(&mut self.effects);
         let sent = effects.into_iter().filter_map(|effect| match effect {
             ReplicaEffect::Send { correlation, to, request } => Some((correlation, to, request)),
@@ -229,9 +229,9 @@ impl Host {
         replies.collect()
     }
 
-    /// Like `sent`, but asserts that there is exactly one request.
-    pub(crate) fn only_sent(&mut self) -> (Correlation, Node, Request) {
-        let mut sent = self.sent();
+    /// Like `take_requests`, but asserts that there is exactly one request.
+    pub(crate) fn take_only_request(&mut self) -> (Correlation, Node, Request) {
+        let mut sent = self.take_requests();
         assert_eq!(sent.len(), 1, "{sent:?}");
         sent.remove(0)
     }

@@ -17,7 +17,7 @@ fn epoch(number: i32) -> TopologyEpoch {
 /// A group at topology epoch 3, with this stored epoch and these members.
 fn group(stored: i32, members: &[&str]) -> Group {
     let mut group = Group { epoch: 7, current: Some(epoch(3)), ..Group::new("streams") };
-    group.belief = Belief::from_record(stored, -1).unwrap();
+    group.description_epochs = Belief::from_record(stored, -1).unwrap();
     group.members = members.iter().map(|it| (*it).to_owned()).collect();
     group
 }

@@ -12,7 +12,7 @@ use kafka_coordination::topology::{
 
 fn group(stored: i32, members: &[&str]) -> Group {
     let mut group = Group { current: TopologyEpoch::new(3), ..Group::new("streams") };
-    group.belief = Belief::from_record(stored, -1).unwrap();
+    group.description_epochs = Belief::from_record(stored, -1).unwrap();
     group.members = members.iter().map(|it| (*it).to_owned()).collect();
     group
 }

@@ -27,7 +27,7 @@ fn find_violation_of<C: Coordinator + Send + Sync + 'static>(
 fn a_host_that_ignores_may_remove_leaks() {
     let fault = Fault::MayRemoveIgnored;
     let (broken, path) = find_violation(Budget { deletes: 1, ..RECREATION }, fault);
-    assert!(broken.contains(&"TB-4: a group that left has left nothing"), "{broken:?}");
+    assert!(broken.contains(&"TB-4: the plugin is empty without a streams group"), "{broken:?}");
     assert!(path.contains(&Action::DeleteGroups), "{path:?}");
 }
 
@@ -36,7 +36,10 @@ fn a_host_that_does_not_wait_for_the_commit_leaks() {
     let fault = Fault::CommitNotAwaited;
     let (broken, path) =
         find_violation(Budget { crashes: 1, has_zombies: true, ..RECREATION }, fault);
-    assert!(broken.contains(&"TB-1: calls under way are covered"), "{broken:?}");
+    assert!(
+        broken.contains(&"TB-1: the stored epoch is uncertain or matches each pending call"),
+        "{broken:?}"
+    );
     assert!(path.contains(&Action::Push), "{path:?}");
 }
 
@@ -45,7 +48,7 @@ fn a_late_call_leaks_if_the_plugin_ignores_tokens() {
     let fault = Fault::TokensIgnored;
     let budget = Budget { cleanups: 1, crashes: 1, has_zombies: true, ..RECREATION };
     let (broken, path) = find_violation(budget, fault);
-    assert!(broken.contains(&"TB-3: nothing means nothing"), "{broken:?}");
+    assert!(broken.contains(&"TB-3: the plugin is empty without a stored epoch"), "{broken:?}");
     assert!(path.iter().any(|it| matches!(it, Action::Crash(_) | Action::ReloadShard)), "{path:?}");
 }
 
@@ -54,6 +57,6 @@ fn a_late_call_leaks_if_it_outlives_the_wait_of_the_new_coordinator() {
     let fault = Fault::CallsLiveLonger;
     let budget = Budget { cleanups: 1, crashes: 1, has_zombies: true, ..RECREATION };
     let (broken, path) = find_violation_of::<Unfenced>(budget, fault);
-    assert!(broken.contains(&"TB-3: nothing means nothing"), "{broken:?}");
+    assert!(broken.contains(&"TB-3: the plugin is empty without a stored epoch"), "{broken:?}");
     assert!(path.contains(&Action::Wait), "{path:?}");
 }

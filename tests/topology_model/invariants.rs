@@ -16,10 +16,10 @@ pub(crate) fn safety<C: Coordinator>() -> [Invariant<C>; 2] {
 /// The invariants that hold in every state, for both the latest and the committed group state.
 pub(crate) fn always<C: Coordinator>() -> [Invariant<C>; 6] {
     [
-        ("TB-1: calls under way are covered", calls_are_covered),
-        ("TB-2: a held epoch is what the plugin holds", plugin_holds_stored_epoch),
-        ("TB-3: nothing means nothing", plugin_is_empty_without_stored_epoch),
-        ("TB-4: a group that left has left nothing", plugin_is_empty_without_group),
+        ("TB-1: the stored epoch is uncertain or matches each pending call", calls_are_covered),
+        ("TB-2: the plugin holds the stored epoch", plugin_holds_stored_epoch),
+        ("TB-3: the plugin is empty without a stored epoch", plugin_is_empty_without_stored_epoch),
+        ("TB-4: the plugin is empty without a streams group", plugin_is_empty_without_group),
         ("no operation is stuck", no_operation_is_stuck),
         ("every idle state recovers", recovers_when_idle),
     ]

@@ -32,14 +32,14 @@ impl Replay {
         expect: &Fields<'_>,
     ) -> Result<(), String> {
         pins::deviate("static_member_refused_for_itself");
-        let before = (self.coordinator.clone(), self.held.clone(), self.compared);
+        let before = (self.coordinator.clone(), self.write_in_flight.clone(), self.compared);
         for (what, expected, actual) in self.step(op, step, expect)? {
             if what == "response" && !pins::has_diverged() {
                 same("refused as in Kafka", &false, &(expected == actual))?;
             }
             pins::output(what, actual);
         }
-        (self.coordinator, self.held, self.compared) = before;
+        (self.coordinator, self.write_in_flight, self.compared) = before;
         Ok(())
     }
 

@@ -16,7 +16,7 @@ impl Replay {
                 for (name, at) in timers {
                     if let Some(at) = at {
                         let id = self
-                            .drawn
+                            .generated_ids
                             .get(&*member.member_id)
                             .map_or(&*member.member_id, String::as_str);
                         let name = format!("{name}/{group}/{id}");

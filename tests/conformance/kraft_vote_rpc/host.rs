@@ -1,7 +1,7 @@
 //! A host (the broker code around a replica) that keeps the log in memory and immediately executes
 //! every effect, that is, every action that the replica requests.
 
-use super::{Script, messages};
+use super::{RecordedRandom, messages};
 use kafka_coordination::Monotonic;
 use kafka_coordination::kraft::message::{BatchContent, LogBatch};
 use kafka_coordination::kraft::{
@@ -44,7 +44,7 @@ impl Host {
         config: ReplicaConfig,
         storage: Storage,
         log: Vec<Batch>,
-        random: &mut Script,
+        random: &mut RecordedRandom,
         now: Monotonic,
     ) -> Result<Self, String> {
         let replica = Replica::start(config, storage, random, now);
@@ -82,7 +82,7 @@ impl Host {
 
     /// Runs the timers, as the first part of a step. Returns the milliseconds until the replica's
     /// next deadline.
-    pub(super) fn poll(&mut self, random: &mut Script) -> Option<i64> {
+    pub(super) fn poll(&mut self, random: &mut RecordedRandom) -> Option<i64> {
         self.replica.handle_timeout(random, self.now);
         self.execute_effects(random);
         self.replica.next_deadline().map(|deadline| deadline.millis_since(self.now))
@@ -111,7 +111,7 @@ impl Host {
         self.sent.get(number).copied().ok_or_else(|| format!("request {number} was not sent"))
     }
 
-    pub(super) fn execute_effects(&mut self, random: &mut Script) {
+    pub(super) fn execute_effects(&mut self, random: &mut RecordedRandom) {
         while let Some(effect) = self.replica.poll_effect() {
             match effect {
                 ReplicaEffect::Persist(persist) => self.outputs.persisted.push(persist),

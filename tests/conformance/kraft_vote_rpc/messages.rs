@@ -1,6 +1,6 @@
 //! Converts requests and responses between the JSON of the vectors and the crate's types.
 
-use super::Script;
+use super::RecordedRandom;
 use super::host::Host;
 use crate::fields::{Fields, integer};
 use crate::quorum::{endpoints, endpoints_value, uuid, uuid_string};
@@ -73,7 +73,7 @@ fn partition<'a>(data: &Fields<'a>, list: &str) -> Result<Option<Fields<'a>>, St
 pub(super) fn request(
     step: &Fields<'_>,
     host: &mut Host,
-    random: &mut Script,
+    random: &mut RecordedRandom,
 ) -> Result<(), String> {
     let (api, version): (_, i16) = (step.string("api")?, step.integer("api_version")?);
     host.received.push((api.to_owned(), version));
@@ -178,7 +178,7 @@ fn voter_change(
     cluster_id: Option<&str>,
     listener: &ListenerName,
     (host, id): (&mut Host, RequestId),
-    random: &mut Script,
+    random: &mut RecordedRandom,
 ) -> Result<bool, String> {
     let now = host.now();
     match api {
@@ -263,7 +263,7 @@ fn response_of<T>(
 pub(super) fn response(
     step: &Fields<'_>,
     host: &mut Host,
-    random: &mut Script,
+    random: &mut RecordedRandom,
 ) -> Result<(), String> {
     let correlation = host.correlation(step.integer("to")?)?;
     let data = step.object("data")?;

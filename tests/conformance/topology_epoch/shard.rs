@@ -78,7 +78,7 @@ fn manager(has_plugin: bool) -> TopologyManager {
 
 /// The result of an operation of this crate.
 #[derive(Default)]
-struct Answer {
+struct OperationResult {
     result: Value,
     error: Option<ErrorCode>,
     /// The groups whose record the operation writes.
@@ -87,7 +87,7 @@ struct Answer {
     may_split: bool,
 }
 
-impl Answer {
+impl OperationResult {
     fn of(result: impl Into<Value>) -> Self {
         Self { result: result.into(), ..Self::default() }
     }
@@ -151,7 +151,7 @@ impl Replay {
             _ => {}
         }
         let response = match op {
-            "commit" | "rollback" => Answer::default(),
+            "commit" | "rollback" => OperationResult::default(),
             _ => self.operation(op, step)?,
         };
         let actual = response.error.unwrap_or(ErrorCode::None);
@@ -168,13 +168,13 @@ impl Replay {
         Ok(())
     }
 
-    fn operation(&mut self, op: &str, step: &Fields<'_>) -> Result<Answer, String> {
+    fn operation(&mut self, op: &str, step: &Fields<'_>) -> Result<OperationResult, String> {
         match op {
             "mark_uncertain" => {
                 let is_push = step.boolean("mark_when_none")?;
                 let caller = if is_push { Caller::Push } else { Caller::Delete };
                 let (may_call, written) = self.mark(step.string("group_id")?, caller);
-                Ok(Answer { written, ..Answer::of(may_call) })
+                Ok(OperationResult { written, ..OperationResult::of(may_call) })
             }
             "mark_uncertain_batch" => {
                 let (mut marked, mut written) = (BTreeSet::new(), Vec::new());
@@ -183,39 +183,41 @@ impl Replay {
                     written.extend(write);
                     marked.extend(may_call.then_some(group_id));
                 }
-                Ok(Answer {
+                Ok(OperationResult {
                     written,
                     may_split: true,
-                    ..Answer::of(marked.into_iter().collect::<Vec<_>>())
+                    ..OperationResult::of(marked.into_iter().collect::<Vec<_>>())
                 })
             }
             "set_stored" | "set_failed" => self.record_push(op, step),
             "finalize_after_delete" => {
                 let written = self.finalize(step.string("group_id")?);
-                Ok(Answer { written, ..Answer::default() })
+                Ok(OperationResult { written, ..OperationResult::default() })
             }
             "finalize_after_delete_batch" => {
                 let group_ids = strings(step.list("group_ids")?)?;
                 let written = group_ids.into_iter().flat_map(|id| self.finalize(id)).collect();
-                Ok(Answer { written, may_split: true, ..Answer::default() })
+                Ok(OperationResult { written, may_split: true, ..OperationResult::default() })
             }
             "groups_with_stored_description" => {
                 let ids = strings(step.list("group_ids")?)?.into_iter().filter(|id| {
                     let group = streams(&self.committed, id);
                     group.is_some_and(|it| it.belief.stored.wants_delete())
                 });
-                Ok(Answer::of(ids.collect::<BTreeSet<_>>().into_iter().collect::<Vec<_>>()))
+                Ok(OperationResult::of(
+                    ids.collect::<BTreeSet<_>>().into_iter().collect::<Vec<_>>(),
+                ))
             }
             "groups_needing_cleanup" => {
                 let groups = self.committed.iter().filter(|(_, group)| {
                     let wants = group.streams().is_some_and(|it| it.wants_cleanup());
                     wants && !group.has_offsets
                 });
-                Ok(Answer::of(groups.map(|(id, _)| id.clone()).collect::<Vec<_>>()))
+                Ok(OperationResult::of(groups.map(|(id, _)| id.clone()).collect::<Vec<_>>()))
             }
             "should_expire" => Ok(match self.latest.get(step.string("group_id")?) {
-                None => Answer::refused(ErrorCode::GroupIdNotFound),
-                Some(group) => Answer::of(self.may_expire(group)),
+                None => OperationResult::refused(ErrorCode::GroupIdNotFound),
+                Some(group) => OperationResult::of(self.may_expire(group)),
             }),
             "validate_push" => self.validate(step),
             op => Err(format!("unknown op {op}")),
@@ -236,11 +238,11 @@ impl Replay {
         stored_epochs.map(|stored_epochs| self.write(group_id, stored_epochs)).unwrap_or_default()
     }
 
-    fn record_push(&mut self, op: &str, step: &Fields<'_>) -> Result<Answer, String> {
+    fn record_push(&mut self, op: &str, step: &Fields<'_>) -> Result<OperationResult, String> {
         let group_id = step.string("group_id")?;
         let pushed = step.integer("pushed_epoch")?;
         let Some(group) = streams(&self.latest, group_id) else {
-            return Ok(Answer::refused(ErrorCode::GroupIdNotFound));
+            return Ok(OperationResult::refused(ErrorCode::GroupIdNotFound));
         };
         let stored_epochs = match (TopologyEpoch::new(pushed), op) {
             (Some(pushed), "set_stored") => after_set(group.belief, pushed),
@@ -252,10 +254,13 @@ impl Replay {
                 Belief::from_record(pushed, -1).map_err(|error| error.to_string())?
             }
         };
-        Ok(Answer { written: self.write(group_id, stored_epochs), ..Answer::default() })
+        Ok(OperationResult {
+            written: self.write(group_id, stored_epochs),
+            ..OperationResult::default()
+        })
     }
 
-    fn validate(&mut self, step: &Fields<'_>) -> Result<Answer, String> {
+    fn validate(&mut self, step: &Fields<'_>) -> Result<OperationResult, String> {
         let request = PushRequest {
             group_id: step.string("group_id")?,
             member_id: step.string("member_id")?,
@@ -269,13 +274,13 @@ impl Replay {
         let members = Latest(&self.committed);
         let has_member = |member_id: &str| members.has_member(request.group_id, member_id);
         Ok(match request.validate(group.as_ref(), has_member) {
-            Ok(_) => Answer::default(),
+            Ok(_) => OperationResult::default(),
             Err(PushError::WrongEpoch { pushed: -1, current: None }) => {
                 // Kafka accepts a push with epoch -1 for a group without a topology.
                 pins::deviate("push of epoch -1 refused");
-                Answer::default()
+                OperationResult::default()
             }
-            Err(error) => Answer::refused(error.code()),
+            Err(error) => OperationResult::refused(error.code()),
         })
     }
 

@@ -2,7 +2,7 @@
 //! each partition, with a log and a clock.
 
 use super::deviations::{STALE_EPOCH, SUCCESSOR, UNWRITTEN_ID, is_unwritten};
-use super::markers::{Leader, Sent, merge_markers};
+use super::markers::{Leader, PendingMarker, merge_markers};
 use super::requests::response_value;
 use crate::fields::{Fields, integer};
 use crate::pins;
@@ -43,13 +43,13 @@ pub(super) struct Replay {
     pub(super) written: u64,
     pub(super) writes: BTreeMap<u64, Owner<WriteId>>,
     pub(super) sent: u64,
-    pub(super) sends: BTreeMap<u64, Vec<Sent>>,
+    pub(super) sends: BTreeMap<u64, Vec<PendingMarker>>,
     /// Markers that wait for the end of the step, or for a leader.
-    pub(super) waiting: Vec<Sent>,
+    pub(super) waiting: Vec<PendingMarker>,
     /// Whether appends complete synchronously.
     pub(super) writes_at_once: bool,
     /// The producer id, or the allocation error, that the coordinator can take in the current step.
-    pub(super) slot: Option<Result<i64, ErrorCode>>,
+    pub(super) next_producer_id: Option<Result<i64, ErrorCode>>,
     /// The outputs of the current step.
     pub(super) responses: Vec<Value>,
     pub(super) appended: Vec<(Owner<WriteId>, Value)>,
@@ -85,7 +85,7 @@ impl Replay {
             sends: BTreeMap::new(),
             waiting: Vec::new(),
             writes_at_once: steps.iter().any(|step| step["writes_at_once"] == true),
-            slot: None,
+            next_producer_id: None,
             responses: Vec::new(),
             appended: Vec::new(),
             entries: BTreeMap::new(),
@@ -119,7 +119,7 @@ impl Replay {
         let given = given.and_then(|ids| ids.first());
         let (deviation, kept) = (self.deviation_in(step)?, self.kept_producer_id(step)?);
         let spare = kept.unwrap_or(SPARE_PRODUCER_ID);
-        self.slot = Some(match given {
+        self.next_producer_id = Some(match given {
             None => Ok(spare),
             Some(id) => match id.as_str().and_then(ErrorCode::from_name) {
                 Some(error) => Err(error),
@@ -130,7 +130,7 @@ impl Replay {
         let sends = self.send();
         let is_taken = given.is_some() || (kept.is_some() && step.find("writes").is_some());
         let unused = (!is_taken).then_some(spare);
-        let left = self.slot.map(|id| id.unwrap_or(-1));
+        let left = self.next_producer_id.map(|id| id.unwrap_or(-1));
 
         let writes = self.assign_write_ids();
         let responses = std::mem::take(&mut self.responses);
@@ -264,7 +264,7 @@ impl Replay {
             now: Monotonic::from_millis(self.now),
             time: Timestamp::from_millis(self.now),
             transaction_version: self.version,
-            producer_id: &mut self.slot,
+            producer_id: &mut self.next_producer_id,
         };
         call(coordinator, &mut env);
         while let Some(effect) = coordinator.poll_effect() {
@@ -290,7 +290,7 @@ impl Replay {
                 }
                 TransactionEffect::Mark { mark, marker, partition: marked } => {
                     let owner = Owner { partition, epoch, name: mark };
-                    self.waiting.push(Sent { owner, marker, partitions: vec![marked] });
+                    self.waiting.push(PendingMarker { owner, marker, partitions: vec![marked] });
                 }
             }
         }

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 /// A marker that is queued or in flight.
 #[derive(Clone)]
-pub(super) struct Sent {
+pub(super) struct PendingMarker {
     pub(super) owner: Owner<MarkId>,
     pub(super) marker: TransactionMarker,
     pub(super) partitions: Vec<TopicPartition>,
@@ -44,7 +44,7 @@ impl Replay {
 
     pub(super) fn complete_marker(
         &mut self,
-        sent: &Sent,
+        sent: &PendingMarker,
         outcome: impl Fn(&TopicPartition) -> Result<MarkOutcome, String>,
     ) -> Result<(), String> {
         let outcomes =
@@ -71,19 +71,19 @@ impl Replay {
     /// Sends the markers whose leader is known, in one request per broker. Markers for deleted
     /// partitions complete immediately.
     pub(super) fn send(&mut self) -> Vec<Value> {
-        let mut brokers: BTreeMap<i64, Vec<Sent>> = BTreeMap::new();
+        let mut brokers: BTreeMap<i64, Vec<PendingMarker>> = BTreeMap::new();
         let mut still_waiting = Vec::new();
         while let Some(sent) = self.waiting.pop() {
             let mut deleted = Vec::new();
             for partition in &sent.partitions {
-                let one = Sent { partitions: vec![partition.clone()], ..sent.clone() };
+                let one = PendingMarker { partitions: vec![partition.clone()], ..sent.clone() };
                 match self.leaders.get(partition) {
                     None => deleted.push(partition.clone()),
                     Some(Leader::Unknown) => still_waiting.push(one),
                     Some(&Leader::Broker(broker)) => brokers.entry(broker).or_default().push(one),
                 }
             }
-            let deleted = Sent { partitions: deleted, ..sent };
+            let deleted = PendingMarker { partitions: deleted, ..sent };
             self.complete_marker(&deleted, |_| Ok(MarkOutcome::Deleted))
                 .expect("there is an outcome");
         }
@@ -91,7 +91,7 @@ impl Replay {
 
         let mut sends = Vec::new();
         for (broker, mut markers) in brokers {
-            let key = |sent: &Sent| (sent.owner.partition, sent.owner.name);
+            let key = |sent: &PendingMarker| (sent.owner.partition, sent.owner.name);
             markers.sort_by_key(key);
             markers.dedup_by(|next, first| {
                 let is_same = key(next) == key(first);
@@ -131,7 +131,7 @@ pub(super) fn merge_markers(mut sends: Value) -> Value {
     sends
 }
 
-fn marker_value(sent: &Sent) -> Value {
+fn marker_value(sent: &PendingMarker) -> Value {
     json!({
         "producer_id": sent.marker.producer.id,
         "producer_epoch": sent.marker.producer.epoch,

@@ -28,7 +28,7 @@ impl Replay {
         };
         let found = match id {
             None => {
-                let id = self.slot.take().ok_or("no producer id")?;
+                let id = self.next_producer_id.take().ok_or("no producer id")?;
                 let producer = id.map(|id| ProducerKey::new(id, 0));
                 self.responses.push(producer_value(request, producer.map(Some)));
                 return Ok(());

@@ -1,7 +1,7 @@
 //! GC-1 to GC-25 under random operations. `checker` names the violated invariant.
 
 use crate::classic::world::{Fault, Op, World};
-use crate::mixed::one_in;
+use crate::mixed::fraction_of_cases;
 use proptest::prelude::*;
 use proptest::strategy::ValueTree as _;
 use proptest::test_runner::TestRunner;
@@ -39,7 +39,7 @@ fn run(operations: &[Op], fault: Fault, max_size: usize, seed: u64) -> World {
 }
 
 proptest! {
-    #![proptest_config(one_in(4))]
+    #![proptest_config(fraction_of_cases(4))]
 
     #[test]
     fn invariants_hold_under_random_operations(
@@ -51,7 +51,7 @@ proptest! {
 }
 
 proptest! {
-    #![proptest_config(one_in(16))]
+    #![proptest_config(fraction_of_cases(16))]
 
     /// GC-22. Nothing depends on the order of a hash table.
     #[test]

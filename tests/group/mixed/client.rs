@@ -61,7 +61,7 @@ pub(crate) struct Client {
     pub(crate) epoch: i32,
     /// The member's current and previous epoch on the coordinator. The client may resume from
     /// either.
-    pub(crate) group_epoch: i32,
+    pub(crate) coordinator_member_epoch: i32,
     pub(crate) previous_epoch: i32,
     pub(crate) subscription: usize,
     pub(crate) consumed: Partitions,

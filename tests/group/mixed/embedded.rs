@@ -1,6 +1,6 @@
 //! The embedded consumer protocol: subscriptions and assignments in `JoinGroup` and `SyncGroup`.
 
-use crate::mixed::invariants::one_in;
+use crate::mixed::invariants::fraction_of_cases;
 use kafka_coordination::group::protocol::{
     Assignment, HIGHEST_VERSION, Subscription, TopicPartitions,
 };
@@ -31,7 +31,7 @@ fn decode_corrupted(bytes: &[u8], byte: u8) {
 }
 
 proptest! {
-    #![proptest_config(one_in(1))]
+    #![proptest_config(fraction_of_cases(1))]
 
     #[test]
     fn embedded_messages_round_trip_and_corrupt_bytes_do_not_panic(

@@ -13,20 +13,20 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 fn operation(clients: Range<usize>) -> impl Strategy<Value = Op> {
     let client = clients.start as u8..clients.end as u8;
     prop_oneof![
-        30 => client.clone().prop_map(Op::Act),
+        30 => client.clone().prop_map(Op::NextRequest),
         4 => client.clone().prop_map(Op::Heartbeat),
-        3 => client.clone().prop_map(Op::Lose),
+        3 => client.clone().prop_map(Op::LoseResponse),
         3 => (client.clone(), any::<u8>()).prop_map(|(client, to)| Op::Restart(client, to)),
         2 => client.clone().prop_map(Op::Leave),
         3 => any::<(u8, u8, u64)>().prop_map(|(group, to, faults)| Op::RollingRestart(group, to, faults)),
         2 => (client.clone(), any::<u8>()).prop_map(|(client, to)| Op::Subscribe(client, to)),
         6 => (client.clone(), any::<bool>()).prop_map(|(client, is_transactional)| Op::Commit(client, is_transactional)),
         2 => (client, any::<u8>()).prop_map(|(client, kind)| Op::InvalidRequest(client, kind)),
-        8 => (0_u16..1_500).prop_map(Op::Pass),
-        1 => (1_500_u16..30_000).prop_map(Op::Pass),
+        8 => (0_u16..1_500).prop_map(Op::AdvanceClock),
+        1 => (1_500_u16..30_000).prop_map(Op::AdvanceClock),
         1 => any::<i16>().prop_map(Op::SetClock),
-        14 => Just(Op::Written),
-        1 => any::<u8>().prop_map(Op::Refused),
+        14 => Just(Op::WriteSucceeds),
+        1 => any::<u8>().prop_map(Op::WriteFails),
         14 => Just(Op::Replicated),
         3 => prop::bool::weighted(0.8).prop_map(Op::Resolve),
         1 => any::<u8>().prop_map(Op::Topic),
@@ -45,14 +45,14 @@ fn small_step() -> impl Strategy<Value = Op> {
     let client = || prop::sample::select(&FEW[..]);
     prop_oneof![
         24 => client().prop_map(Op::Step),
-        12 => client().prop_map(Op::Act),
+        12 => client().prop_map(Op::NextRequest),
         5 => (client(), any::<u8>()).prop_map(|(client, to)| Op::Restart(client, to)),
         3 => client().prop_map(Op::Leave),
-        1 => client().prop_map(Op::Lose),
-        3 => (100_u16..700).prop_map(Op::Pass),
-        1 => (3_000_u16..10_000).prop_map(Op::Pass),
-        3 => Just(Op::Written),
-        3 => any::<u8>().prop_map(Op::Refused),
+        1 => client().prop_map(Op::LoseResponse),
+        3 => (100_u16..700).prop_map(Op::AdvanceClock),
+        1 => (3_000_u16..10_000).prop_map(Op::AdvanceClock),
+        3 => Just(Op::WriteSucceeds),
+        3 => any::<u8>().prop_map(Op::WriteFails),
         3 => Just(Op::Replicated),
         3 => any::<u64>().prop_map(Op::Failover),
     ]
@@ -79,14 +79,14 @@ fn run_in(mut world: World, operations: &[Op]) -> World {
     world
 }
 
-/// Runs `1 / share` of the default number of cases, which `PROPTEST_CASES` overrides.
-pub(crate) fn one_in(share: u32) -> Config {
+/// Runs `1 / divisor` of the default number of cases, which `PROPTEST_CASES` overrides.
+pub(crate) fn fraction_of_cases(divisor: u32) -> Config {
     let usual = Config::default();
-    Config { cases: usual.cases.div_ceil(share), ..usual }
+    Config { cases: usual.cases.div_ceil(divisor), ..usual }
 }
 
 proptest! {
-    #![proptest_config(one_in(8))]
+    #![proptest_config(fraction_of_cases(8))]
 
     #[test]
     fn invariants_hold_under_random_operations(
@@ -117,7 +117,7 @@ proptest! {
 }
 
 proptest! {
-    #![proptest_config(one_in(32))]
+    #![proptest_config(fraction_of_cases(32))]
 
     /// GN-17, GM-16. Nothing depends on the order of a hash table.
     #[test]
@@ -131,7 +131,7 @@ proptest! {
 }
 
 proptest! {
-    #![proptest_config(one_in(4))]
+    #![proptest_config(fraction_of_cases(4))]
 
     /// GN-2, GM-2 after short scenarios of two clients. In longer scenarios a later rebalance often
     /// hides a missed one.
@@ -144,7 +144,7 @@ proptest! {
 }
 
 proptest! {
-    #![proptest_config(one_in(2))]
+    #![proptest_config(fraction_of_cases(2))]
 
     /// GM-1, GM-10: migrations during a rebalance, which rolling restarts and long scenarios seldom
     /// hit.
@@ -155,7 +155,7 @@ proptest! {
     ) {
         // The first client owns all partitions when the others join.
         let restarts = FEW.into_iter().zip(rebalance_protocol).map(|(client, to)| Op::Restart(client, to));
-        let first = [Op::Step(1), Op::Pass(500), Op::Step(1), Op::Step(1)];
+        let first = [Op::Step(1), Op::AdvanceClock(500), Op::Step(1), Op::Step(1)];
         operations.splice(..0, restarts.chain(first));
         let mut world = World::new(Fault::None, MigrationPolicy::Bidirectional, &GROUPS[..1], 1);
         world.retire(0);
@@ -169,19 +169,19 @@ proptest! {
 #[test]
 fn invariants_hold_in_rare_cases() {
     use Op::{
-        Act, Converge, Failover, Heartbeat, Leave, Pass, Replicated, Restart, RollingRestart,
-        Subscribe, Topic, Written,
+        AdvanceClock, Converge, Failover, Heartbeat, Leave, NextRequest, Replicated, Restart,
+        RollingRestart, Subscribe, Topic, WriteSucceeds,
     };
     let cases: [&[Op]; 3] = [
         // A member reports its owned partitions before it has started to consume them, and the
         // response is lost.
         &[
-            Act(6),
-            Written,
+            NextRequest(6),
+            WriteSucceeds,
             Replicated,
-            Act(5),
+            NextRequest(5),
             Heartbeat(6),
-            Pass(100),
+            AdvanceClock(100),
             Failover(7_146_809_324_806_154_662),
             Heartbeat(6),
         ],
@@ -190,8 +190,8 @@ fn invariants_hold_in_rare_cases() {
             Subscribe(0, 26),
             RollingRestart(254, 252, 14_979_678_459_839_948_491),
             Converge,
-            Pass(10_587),
-            Act(1),
+            AdvanceClock(10_587),
+            NextRequest(1),
             Converge,
             Restart(1, 253),
             Topic(191),

@@ -60,5 +60,5 @@ mod invariants;
 mod snapshot;
 mod world;
 
-pub(crate) use invariants::one_in;
+pub(crate) use invariants::fraction_of_cases;
 pub(crate) use snapshot::{Record, compacted, replayed};

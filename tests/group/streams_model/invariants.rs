@@ -2,7 +2,7 @@
 //! invariant.
 
 use super::world::{CLIENTS, Fault, Op, World};
-use crate::mixed::one_in;
+use crate::mixed::fraction_of_cases;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::strategy::ValueTree as _;
@@ -68,7 +68,7 @@ fn run(mut world: World, operations: &[Op]) -> World {
 }
 
 proptest! {
-    #![proptest_config(one_in(16))]
+    #![proptest_config(fraction_of_cases(16))]
 
     #[test]
     fn invariants_hold_under_random_operations(operations in operations(1..100), batch in batch_max_bytes()) {
@@ -77,7 +77,7 @@ proptest! {
 }
 
 proptest! {
-    #![proptest_config(one_in(4))]
+    #![proptest_config(fraction_of_cases(4))]
 
     /// GS-4 after short scenarios of two clients. In longer scenarios a later rebalance often hides
     /// a missed one. The group of these clients is often empty, deleted or converted.
@@ -97,7 +97,7 @@ proptest! {
 }
 
 proptest! {
-    #![proptest_config(one_in(32))]
+    #![proptest_config(fraction_of_cases(32))]
 
     /// GS-14. Nothing depends on the order of a hash table.
     #[test]

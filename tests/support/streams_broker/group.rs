@@ -12,7 +12,7 @@ pub(crate) struct Group {
     /// The epoch of the group's current topology.
     pub(crate) current: Option<TopologyEpoch>,
     /// The stored and the failed description topology epoch.
-    pub(crate) belief: Belief,
+    pub(crate) description_epochs: Belief,
     pub(crate) has_offsets: bool,
 }
 
@@ -24,7 +24,7 @@ impl Group {
             members: BTreeSet::new(),
             epoch: 0,
             current: None,
-            belief: Belief::NEW,
+            description_epochs: Belief::NEW,
             has_offsets: false,
         }
     }
@@ -36,7 +36,7 @@ impl Group {
     /// Returns the `TopologyManager`'s view of the group, if it is a streams group.
     pub(crate) fn streams(&self) -> Option<StreamsGroup> {
         let life = if self.members.is_empty() { Life::Empty } else { Life::Live };
-        let streams = StreamsGroup { current: self.current, belief: self.belief, life };
+        let streams = StreamsGroup { current: self.current, belief: self.description_epochs, life };
         self.is_streams().then_some(streams)
     }
 }
@@ -60,12 +60,12 @@ impl Shard {
 }
 
 /// The latest and the committed state of a shard, which a `TopologyManager` queries.
-pub(crate) struct Both {
+pub(crate) struct ShardStates {
     pub(super) latest: Shard,
     pub(super) committed: Shard,
 }
 
-impl Groups for Both {
+impl Groups for ShardStates {
     fn latest(&self, group_id: &str) -> Option<StreamsGroup> {
         self.latest.streams(group_id)
     }

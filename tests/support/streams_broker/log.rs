@@ -1,6 +1,6 @@
 //! The log of a coordinator shard, and the latest and the committed state of its groups.
 
-use super::group::{Both, Group, Shard};
+use super::group::{Group, Shard, ShardStates};
 use super::{Deferred, RequestNumber, WrittenEpochs};
 use kafka_coordination::{ErrorCode, Monotonic};
 use std::collections::{BTreeMap, VecDeque};
@@ -51,8 +51,8 @@ impl Log {
         }
     }
 
-    pub(crate) fn groups(&self) -> Both {
-        Both { latest: self.latest.clone(), committed: self.committed.clone() }
+    pub(crate) fn groups(&self) -> ShardStates {
+        ShardStates { latest: self.latest.clone(), committed: self.committed.clone() }
     }
 
     pub(crate) fn next_error(&mut self) -> ErrorCode {
@@ -65,7 +65,7 @@ impl Log {
             let was_streams = self.latest.streams(group_id).is_some();
             match group {
                 Some(group) if group.is_streams() => {
-                    let (stored, failed) = group.belief.to_record();
+                    let (stored, failed) = group.description_epochs.to_record();
                     Some((group_id.clone(), Some((group.epoch, stored, failed))))
                 }
                 _ => was_streams.then(|| (group_id.clone(), None)),

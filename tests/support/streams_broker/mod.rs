@@ -104,6 +104,8 @@ pub(crate) enum Deferred {
 
 /// The epochs that decide whether a heartbeat response requests a topology description: the group's
 /// topology epoch after the heartbeat, and its stored and failed epochs before the write.
+///
+/// The conformance pins contain its `Debug` output, so a rename changes them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Gate {
     pub(crate) current: Option<TopologyEpoch>,
@@ -275,7 +277,7 @@ impl Broker {
     fn write_first_record(&mut self, write: &BeliefWrite) {
         let group = self.log.latest.0.get(&*write.group_id);
         let mut group = group.cloned().expect("the group exists");
-        group.belief = write.belief;
+        group.description_epochs = write.belief;
         self.manager.observe(&write.group_id, group.streams().as_ref());
         self.log.append_part(vec![(write.group_id.to_string(), Some(group))]);
     }
@@ -373,7 +375,7 @@ impl Broker {
                 let changes = beliefs.into_iter().map(|it| {
                     let group = self.log.latest.0.get(&*it.group_id);
                     let mut group = group.cloned().expect("the group exists");
-                    group.belief = it.belief;
+                    group.description_epochs = it.belief;
                     (it.group_id.to_string(), Some(group))
                 });
                 let changes = changes.collect();

@@ -52,7 +52,7 @@ pub(crate) struct ScriptedPlugin {
 impl ScriptedPlugin {
     /// Creates a plugin whose descriptions match the stored topology epochs of these groups.
     pub(crate) fn for_groups(groups: &BTreeMap<String, Group>) -> Self {
-        let held = groups.iter().filter_map(|(id, group)| match group.belief.stored {
+        let held = groups.iter().filter_map(|(id, group)| match group.description_epochs.stored {
             StoredEpoch::Held(epoch) => Some((id.clone(), epoch.get())),
             _ => None,
         });

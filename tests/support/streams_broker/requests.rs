@@ -42,7 +42,7 @@ impl Broker {
     ) {
         let known = self.log.latest.0.get(group_id).filter(|it| it.is_streams());
         let is_member = known.is_some_and(|it| it.members.contains(member_id));
-        let stored_epochs = known.map_or(Belief::NEW, |it| it.belief);
+        let stored_epochs = known.map_or(Belief::NEW, |it| it.description_epochs);
         let (error, after) = match (known, member_epoch) {
             _ if !self.is_loaded() => (self.unloaded_error, None),
             (None, 0) => {

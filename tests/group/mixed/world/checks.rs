@@ -86,7 +86,7 @@ impl World {
 
     /// Handles the earliest deadline. Unless a write is pending, a non-empty group changes only if
     /// one of its current timers is due.
-    pub(super) fn time_out(&mut self) {
+    pub(super) fn handle_timeout(&mut self) {
         let mut without_due_timers = groups(&mut self.coordinator, &self.image);
         without_due_timers.retain(|id, group| {
             let is_due = deadlines(&mut self.coordinator, id).iter().any(|&at| at <= self.now);

@@ -15,11 +15,11 @@ impl World {
     pub(crate) fn stabilize(&mut self, rounds: usize) {
         for _ in 0..rounds {
             for client_index in 0..CLIENTS {
-                self.act(client_index);
-                self.catch_up();
+                self.send_next_request(client_index);
+                self.commit_all_writes();
                 while !self.resolutions.is_empty() {
                     self.resolve(true);
-                    self.catch_up();
+                    self.commit_all_writes();
                 }
             }
             self.advance(1_500);

@@ -38,13 +38,13 @@ pub(crate) enum Fault {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Op {
     /// A client sends its next request.
-    Act(u8),
-    /// Like `Act`, and then all pending writes are committed.
+    NextRequest(u8),
+    /// Like `NextRequest`, and then all pending writes are committed.
     Step(u8),
     /// A consumer protocol client sends a heartbeat without adopting its pending assignment first.
     Heartbeat(u8),
     /// The response that a client waits for is lost.
-    Lose(u8),
+    LoseResponse(u8),
     /// A client crashes and restarts, maybe with another protocol.
     Restart(u8, u8),
     Leave(u8),
@@ -58,12 +58,14 @@ pub(crate) enum Op {
     /// A request that no client should send.
     InvalidRequest(u8, u8),
     /// Time passes, and each timer fires when it is due.
-    Pass(u16),
+    AdvanceClock(u16),
     /// The broker's wall clock jumps.
     SetClock(i16),
-    /// The write in flight succeeds. `Refused` fails it, and `Replicated` commits the log.
-    Written,
-    Refused(u8),
+    /// The write in flight succeeds.
+    WriteSucceeds,
+    /// The write in flight fails. The value selects the error code.
+    WriteFails(u8),
+    /// The high watermark advances to the log end offset.
     Replicated,
     /// The resolution of regexes succeeds or fails.
     Resolve(bool),
@@ -211,7 +213,7 @@ impl World {
     }
 
     /// Calls the coordinator, executes its effects, and checks the resulting groups.
-    fn call(&mut self, act: impl FnOnce(&mut GroupCoordinator, &mut GroupEnv<'_>)) {
+    fn call(&mut self, operation: impl FnOnce(&mut GroupCoordinator, &mut GroupEnv<'_>)) {
         let before = groups(&mut self.coordinator, &self.image);
         let offsets = self.coordinator.inspect().offsets();
         let waiting = self.coordinator.inspect().waiting_answers();
@@ -221,7 +223,7 @@ impl World {
             image: &self.image,
             random: &mut SeededRandom::new(self.requests),
         };
-        act(&mut self.coordinator, env);
+        operation(&mut self.coordinator, env);
         let mut responses = Vec::new();
         while let Some(effect) = self.coordinator.poll_effect() {
             match effect {
@@ -289,10 +291,10 @@ impl World {
             client.is_zombie |= !is_member || missed_generation;
             if let Some(Snapshot::Consumer(_, members)) = after.get(id)
                 && let Some(member) = members.iter().find(|it| *it.member_id == *client.member_id)
-                && member.assignment.epoch != client.group_epoch
+                && member.assignment.epoch != client.coordinator_member_epoch
             {
-                client.previous_epoch = client.group_epoch;
-                client.group_epoch = member.assignment.epoch;
+                client.previous_epoch = client.coordinator_member_epoch;
+                client.coordinator_member_epoch = member.assignment.epoch;
             }
         }
     }
@@ -315,8 +317,8 @@ impl World {
                         Err(ConsumerGroupError::Epoch { received: client.epoch, current: 0 });
                 }
                 let is_fenced = matches!(response, Err(ConsumerGroupError::Epoch { .. }));
-                let is_resumable_epoch =
-                    [client.group_epoch, client.previous_epoch].contains(&client.epoch);
+                let is_resumable_epoch = [client.coordinator_member_epoch, client.previous_epoch]
+                    .contains(&client.epoch);
                 // GN-12 covers the current and the previous epoch, and only a client that owns no
                 // partition that a lost response has revoked. Kafka fences all other clients too.
                 let group = groups.get(group_of(client_index));
@@ -384,7 +386,7 @@ impl World {
     pub(crate) fn apply_op(&mut self, op: Op) {
         let client = |client_index: u8| usize::from(client_index) % CLIENTS;
         match op {
-            Op::Act(client_index) => self.act(client(client_index)),
+            Op::NextRequest(client_index) => self.send_next_request(client(client_index)),
             Op::Step(client_index) => self.step_client(client(client_index)),
             Op::Heartbeat(client_index) => {
                 let client_index = client(client_index);
@@ -399,7 +401,7 @@ impl World {
                     self.consumer_heartbeat(client_index, epoch, false);
                 }
             }
-            Op::Lose(client_index) => {
+            Op::LoseResponse(client_index) => {
                 let client = &mut self.clients[client(client_index)];
                 client.sends_full_heartbeat |= client.waits_for.take().is_some();
             }
@@ -424,12 +426,12 @@ impl World {
             Op::InvalidRequest(client_index, kind) => {
                 self.invalid_request(client(client_index), kind)
             }
-            Op::Pass(ms) => self.advance(ms.into()),
+            Op::AdvanceClock(ms) => self.advance(ms.into()),
             Op::SetClock(ms) => self.clock_skew_ms = i64::from(ms) * 100,
-            Op::Written => self.written(None),
-            Op::Refused(code) => {
+            Op::WriteSucceeds => self.complete_write(None),
+            Op::WriteFails(code) => {
                 let codes = [ErrorCode::NotEnoughReplicas, ErrorCode::MessageTooLarge];
-                self.written(Some(codes[usize::from(code) % 2]));
+                self.complete_write(Some(codes[usize::from(code) % 2]));
             }
             Op::Replicated => self.replicate(),
             Op::Resolve(succeeds) => self.resolve(succeeds),
@@ -456,7 +458,7 @@ impl World {
             if !self.has_no_timeouts() {
                 self.maybe_unpersisted.extend(GROUPS.map(str::to_owned));
             }
-            self.time_out();
+            self.handle_timeout();
         }
         self.now = end_ms;
         self.check_nothing_is_overdue();
@@ -467,7 +469,7 @@ impl World {
         self.writes_pending_since.is_none_or(|since| self.now - since < COMMIT_TIMEOUT_MS)
     }
 
-    fn written(&mut self, write_error: Option<ErrorCode>) {
+    fn complete_write(&mut self, write_error: Option<ErrorCode>) {
         let Some(write) = self.in_flight.take() else { return };
         let first = self.log.len() as i64;
         if write_error.is_some() {
@@ -503,9 +505,9 @@ impl World {
     }
 
     /// Appends and commits all pending writes.
-    fn catch_up(&mut self) {
+    fn commit_all_writes(&mut self) {
         while self.in_flight.is_some() {
-            self.written(None);
+            self.complete_write(None);
         }
         self.replicate();
     }
@@ -634,7 +636,11 @@ impl World {
     }
 
     /// A client shuts down cleanly, and restarts with another protocol.
-    pub(crate) fn change(&mut self, client_index: usize, rebalance_protocol: RebalanceProtocol) {
+    pub(crate) fn restart_with_protocol(
+        &mut self,
+        client_index: usize,
+        rebalance_protocol: RebalanceProtocol,
+    ) {
         self.leave(client_index);
         self.clients[client_index].rebalance_protocol = rebalance_protocol;
     }
@@ -647,7 +653,7 @@ impl World {
 
     /// Sends the client's next request, then appends and commits all pending writes.
     pub(crate) fn step_client(&mut self, client_index: usize) {
-        self.act(client_index);
-        self.catch_up();
+        self.send_next_request(client_index);
+        self.commit_all_writes();
     }
 }

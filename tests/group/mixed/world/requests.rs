@@ -157,7 +157,7 @@ impl World {
     }
 
     /// Sends the client's next request. Starts the client first if it is not running.
-    pub(super) fn act(&mut self, client_index: usize) {
+    pub(super) fn send_next_request(&mut self, client_index: usize) {
         let client = &mut self.clients[client_index];
         let is_active = !client.is_retired && self.active_groups.contains(&group_of(client_index));
         if client.waits_for.is_some() || !is_active {
@@ -220,16 +220,19 @@ impl World {
             clients.reverse();
         }
         for (round, &client_index) in clients.iter().enumerate() {
-            self.change(client_index, PROTOCOLS[usize::from(rebalance_protocol) % PROTOCOLS.len()]);
+            self.restart_with_protocol(
+                client_index,
+                PROTOCOLS[usize::from(rebalance_protocol) % PROTOCOLS.len()],
+            );
             for (index, &client) in clients.iter().enumerate() {
-                self.act(client);
+                self.send_next_request(client);
                 match faults.rotate_right((round * 5 + index) as u32 * 3) % 16 {
-                    0 | 1 => self.written(Some(ErrorCode::NotEnoughReplicas)),
-                    2 | 3 => self.apply_op(Op::Lose(client as u8)),
+                    0 | 1 => self.complete_write(Some(ErrorCode::NotEnoughReplicas)),
+                    2 | 3 => self.apply_op(Op::LoseResponse(client as u8)),
                     4 => self.fail_over(faults),
                     5 => self.advance(3_000),
                     6 | 7 => {}
-                    _ => self.catch_up(),
+                    _ => self.commit_all_writes(),
                 }
             }
             self.stabilize(usize::from(faults % 3 > 0));
