@@ -49,7 +49,7 @@ pub enum Compression {
 
 /// The timestamp type of a batch's records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[allow(clippy::exhaustive_enums, reason = "one bit")]
+#[allow(clippy::exhaustive_enums, reason = "encoded as one bit of the batch attributes")]
 pub enum TimestampType {
     /// The producer sets the timestamps.
     CreateTime,
@@ -59,7 +59,7 @@ pub enum TimestampType {
 
 /// The header of a record batch: its 61 bytes, except for the length and the checksum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[allow(clippy::exhaustive_structs, reason = "the fields of format 2")]
+#[allow(clippy::exhaustive_structs, reason = "the fields of record batch format 2")]
 pub struct BatchHeader {
     /// The offset of the first record, even if compaction removed that record; 0 in a request.
     pub base_offset: i64,

@@ -6,7 +6,7 @@ use super::reader::{Malformed, Reader};
 
 /// The encoding of an array and its elements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(unnameable_types, reason = "a part of what seals `Element`")]
+#[allow(unnameable_types, reason = "used by the supertrait that seals `Element`")]
 pub struct Encoding {
     /// The version of the record or message that the list is in.
     pub(crate) version: i16,

@@ -4,7 +4,7 @@ use core::str;
 
 /// Why bytes cannot be decoded. Each format converts this into its own error type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(unnameable_types, reason = "a part of what seals `Element`")]
+#[allow(unnameable_types, reason = "used by the supertrait that seals `Element`")]
 pub enum Malformed {
     /// The bytes end within a field.
     Truncated { field: &'static str, needed: usize, remaining: usize },
@@ -19,7 +19,7 @@ pub enum Malformed {
 /// A cursor over the unread bytes. Nothing is allocated, and every length is checked against the
 /// remaining bytes.
 #[derive(Clone, Copy, Debug)]
-#[allow(unnameable_types, reason = "a part of what seals `Element`")]
+#[allow(unnameable_types, reason = "used by the supertrait that seals `Element`")]
 pub struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {

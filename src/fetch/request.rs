@@ -74,7 +74,7 @@ impl FetchMetadata {
 /// Consumer or follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[allow(clippy::exhaustive_enums, reason = "Kafka has these two")]
+#[allow(clippy::exhaustive_enums, reason = "a fetcher is a consumer or a follower")]
 pub enum FetcherKind {
     /// A consumer: its replica id is negative.
     Consumer,
@@ -92,7 +92,7 @@ impl FetcherKind {
 /// The fetch parameters of one partition. Kafka: `FetchRequest.PartitionData`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[allow(clippy::exhaustive_structs, reason = "the wire's fields, constructed by hosts")]
+#[allow(clippy::exhaustive_structs, reason = "protocol fields, constructed by hosts")]
 pub struct FetchParams {
     /// The offset to read from.
     pub fetch_offset: i64,
@@ -121,7 +121,7 @@ impl FetchParams {
 
 /// One partition of a fetch request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[allow(clippy::exhaustive_structs, reason = "the wire's fields, constructed by hosts")]
+#[allow(clippy::exhaustive_structs, reason = "protocol fields, constructed by hosts")]
 pub struct PartitionRequest {
     /// The partition's index.
     pub partition: i32,
@@ -131,7 +131,7 @@ pub struct PartitionRequest {
 
 /// A topic of a fetch request, with its partitions.
 #[derive(Clone, Copy, Debug)]
-#[allow(clippy::exhaustive_structs, reason = "the wire's fields, constructed by hosts")]
+#[allow(clippy::exhaustive_structs, reason = "protocol fields, constructed by hosts")]
 pub struct RequestTopic<'a> {
     /// The topic's id. Used from version 13 on.
     pub id: TopicId,
@@ -143,7 +143,7 @@ pub struct RequestTopic<'a> {
 
 /// A topic of a fetch request's `forgottenTopicsData`: partitions to remove from the session.
 #[derive(Clone, Copy, Debug)]
-#[allow(clippy::exhaustive_structs, reason = "the wire's fields, constructed by hosts")]
+#[allow(clippy::exhaustive_structs, reason = "protocol fields, constructed by hosts")]
 pub struct ForgottenTopic<'a> {
     /// The topic's id. Used from version 13 on.
     pub id: TopicId,

@@ -12,7 +12,7 @@ use crate::error_code::ErrorCode;
 /// The offsets of a partition in the last response that included it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[allow(clippy::exhaustive_structs, reason = "the two values that KIP-227 remembers")]
+#[allow(clippy::exhaustive_structs, reason = "the two values that a KIP-227 session caches")]
 pub struct Reported {
     /// The high watermark. -1 if none was reported, or if the partition had an error.
     pub high_watermark: i64,
@@ -222,7 +222,7 @@ struct Sizes {
 }
 
 /// The sizes, indexed by version.
-#[allow(clippy::indexing_slicing, clippy::cast_sign_loss, reason = "evaluated when it is compiled")]
+#[allow(clippy::indexing_slicing, clippy::cast_sign_loss, reason = "evaluated at compile time")]
 static SIZES: [Sizes; LAST_LAYOUT as usize + 1] = {
     let mut sizes = [Sizes::new(0); LAST_LAYOUT as usize + 1];
     let mut version = 1;

@@ -477,7 +477,7 @@ fn slot_hash(hasher: &FixedState, topic_hash: u32, partition: i32) -> u64 {
 }
 
 /// Casts a length to a slot, a topic index or a count. See [`PartitionTable`] for why it fits.
-#[allow(clippy::cast_possible_truncation, reason = "nothing here can grow so far")]
+#[allow(clippy::cast_possible_truncation, reason = "table sizes fit in a `u32`")]
 pub(super) const fn as_u32(len: usize) -> u32 {
     len as u32
 }

@@ -30,7 +30,7 @@ pub struct GroupMetadata {
 /// The metadata refresh deadline of a group, until which its metadata hash is not recomputed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[expect(clippy::exhaustive_structs, reason = "Kafka's pair")]
+#[expect(clippy::exhaustive_structs, reason = "Kafka's DeadlineAndEpoch")]
 #[doc(alias = "DeadlineAndEpoch")]
 pub struct RefreshDeadline {
     /// When the hash is recomputed.
@@ -47,7 +47,7 @@ pub struct RefreshDeadline {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(into = "StoredMetadata", from = "StoredMetadata"))]
-#[expect(clippy::exhaustive_structs, reason = "whoever stores it must store all of it")]
+#[expect(clippy::exhaustive_structs, reason = "a host must store every field")]
 pub struct GroupMetadataState {
     /// The group's epoch.
     pub epoch: i32,
@@ -63,7 +63,7 @@ pub struct GroupMetadataState {
 /// Whether something other than the metadata hash requires an epoch bump: a changed subscription,
 /// assignor or topology.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_enums, reason = "yes or no")]
+#[expect(clippy::exhaustive_enums, reason = "changed or unchanged")]
 pub enum GroupChange {
     /// The epoch is bumped only if the metadata hash changed.
     Unchanged,

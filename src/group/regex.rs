@@ -32,7 +32,7 @@ impl NewTopics {
 /// The state of a group's regexes, including any in the current heartbeat: the input of
 /// [`RegexRefresh::is_due`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(clippy::exhaustive_structs, reason = "a kernel's inputs")]
+#[expect(clippy::exhaustive_structs, reason = "the inputs of a pure function")]
 pub struct GroupRegexes {
     /// The count of distinct regexes that members subscribe to.
     pub subscribed: usize,

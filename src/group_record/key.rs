@@ -35,7 +35,7 @@ impl GroupRecordType {
 
 /// The key of a group metadata record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[expect(clippy::exhaustive_structs, reason = "all that Kafka's keys hold")]
+#[expect(clippy::exhaustive_structs, reason = "the fields of Kafka's record keys")]
 pub struct GroupRecordKey<'a> {
     /// The record's type.
     pub record_type: GroupRecordType,

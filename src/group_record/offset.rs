@@ -26,7 +26,7 @@ const NO_TIMESTAMP: i64 = -1;
 
 /// The key of a committed offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-#[allow(clippy::exhaustive_structs, reason = "all that Kafka's keys hold")]
+#[allow(clippy::exhaustive_structs, reason = "the fields of Kafka's record keys")]
 pub struct OffsetCommitKey<'a> {
     /// The group's id.
     pub group_id: Text<'a>,

@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 
 /// An entry of an `AssignReplicasToDirs` request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[allow(clippy::exhaustive_structs, reason = "a pair")]
+#[allow(clippy::exhaustive_structs, reason = "a pair of protocol fields")]
 pub struct DirectoryAssignment {
     /// The directory that holds the replica.
     pub directory: LogDirectoryId,

@@ -5,7 +5,7 @@ use rpds::RedBlackTreeMapSync;
 
 /// The type of a resource that has configs. Kafka: `ConfigResource.Type`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-#[allow(clippy::exhaustive_structs, reason = "a number")]
+#[allow(clippy::exhaustive_structs, reason = "a newtype for the protocol's type code")]
 pub struct ConfigResourceType(pub i8);
 
 impl ConfigResourceType {

@@ -60,7 +60,7 @@ pub struct Listener {
 
 /// The levels of a feature that a broker or a controller supports.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[allow(clippy::exhaustive_structs, reason = "a pair")]
+#[allow(clippy::exhaustive_structs, reason = "a pair of protocol fields")]
 pub struct SupportedFeature {
     /// The feature's name, such as `metadata.version`.
     pub name: Arc<str>,

@@ -165,7 +165,7 @@ impl ImageUpdate {
     /// A starting broker ignores updates until it has caught up, since they would make it create,
     /// lead and delete replicas according to stale assignments. Once it has caught up, it applies
     /// the update that this method returns.
-    #[allow(clippy::wrong_self_convention, reason = "it names where the difference starts")]
+    #[allow(clippy::wrong_self_convention, reason = "the update is from the empty image")]
     pub fn from_empty(&self) -> Self {
         let previous = ClusterImage::new();
         let dirty = DirtyKeys::all([&previous, &self.image]);

@@ -19,7 +19,7 @@ const RETRY_BACKOFF_MS: i64 = 50;
 
 /// An `AlterPartition` request. At most one is in flight.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "the wire's fields")]
+#[allow(clippy::exhaustive_structs, reason = "protocol fields")]
 pub struct AlterPartitionRequest {
     /// Identifies the request when its response or its error is handled.
     pub id: RequestId,
@@ -34,7 +34,7 @@ pub struct AlterPartitionRequest {
 /// The ISR that a leader proposes for a partition. Its leader recovery state is always `RECOVERED`
 /// (KIP-704).
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "the wire's fields")]
+#[allow(clippy::exhaustive_structs, reason = "protocol fields")]
 pub struct IsrProposal {
     /// The partition.
     pub partition: TopicIdPartition,
@@ -48,7 +48,7 @@ pub struct IsrProposal {
 
 /// A member of a proposed ISR.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[allow(clippy::exhaustive_structs, reason = "the wire's fields")]
+#[allow(clippy::exhaustive_structs, reason = "protocol fields")]
 pub struct IsrMember {
     /// The broker id.
     pub broker_id: i32,
@@ -59,7 +59,7 @@ pub struct IsrMember {
 
 /// The state of a partition after the controller has accepted a proposal.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "the wire's fields, constructed by hosts")]
+#[allow(clippy::exhaustive_structs, reason = "protocol fields, constructed by hosts")]
 pub struct AcceptedIsr {
     /// The leader epoch.
     pub leader_epoch: i32,

@@ -15,7 +15,7 @@ use alloc::vec::Vec;
 
 /// One partition of a `Fetch` response, without its records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[allow(clippy::exhaustive_structs, reason = "the wire's fields, constructed by hosts")]
+#[allow(clippy::exhaustive_structs, reason = "protocol fields, constructed by hosts")]
 pub struct FetchedPartition {
     /// The partition's error.
     pub error: ErrorCode,
@@ -59,7 +59,7 @@ pub struct LogUpdate {
 
 /// What a [`LogUpdate`] does to the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[allow(clippy::exhaustive_enums, reason = "a host must handle each")]
+#[allow(clippy::exhaustive_enums, reason = "a host must handle every variant")]
 pub enum LogOperation {
     /// Append batches of the response unchanged, whatever their size. Offsets may have gaps.
     Append {
@@ -152,7 +152,7 @@ pub struct PendingListOffsets {
 
 /// The offset that a follower requests from its leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[allow(clippy::exhaustive_enums, reason = "the two ends of a log")]
+#[allow(clippy::exhaustive_enums, reason = "the log start or the log end")]
 pub enum ListOffsetsTarget {
     /// The log end offset: timestamp -1.
     Latest,

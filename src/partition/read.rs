@@ -12,7 +12,7 @@ use core::ops::Range;
 
 /// One partition of a follower's `Fetch` request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[allow(clippy::exhaustive_structs, reason = "the wire's fields, constructed by hosts")]
+#[allow(clippy::exhaustive_structs, reason = "protocol fields, constructed by hosts")]
 pub struct FollowerFetch {
     /// The follower's broker id. From version 15 on it is in the request's `ReplicaState`.
     pub replica_id: i32,
@@ -30,7 +30,7 @@ pub struct FollowerFetch {
 
 /// One partition of a consumer's `Fetch` request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[allow(clippy::exhaustive_structs, reason = "the wire's fields, constructed by hosts")]
+#[allow(clippy::exhaustive_structs, reason = "protocol fields, constructed by hosts")]
 pub struct ConsumerFetch<'a> {
     /// The offset to read from.
     pub fetch_offset: i64,
@@ -63,7 +63,7 @@ pub struct FetchRead {
 
 /// The content of a [`FetchRead`]. A fetch waits only if all its partitions have `Records`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[allow(clippy::exhaustive_enums, reason = "a host must handle each")]
+#[allow(clippy::exhaustive_enums, reason = "a host must handle every variant")]
 pub enum FetchData {
     /// Return the batches with these offsets, within the request's byte limits. The range may be
     /// empty.
@@ -76,7 +76,7 @@ pub enum FetchData {
 
 /// One partition of a `ListOffsets` request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[allow(clippy::exhaustive_structs, reason = "the wire's fields, constructed by hosts")]
+#[allow(clippy::exhaustive_structs, reason = "protocol fields, constructed by hosts")]
 pub struct ListOffsets {
     /// The version of the request.
     pub version: i16,

@@ -34,7 +34,7 @@ pub struct Registration<'a> {
 /// The role change that a registration causes for this broker, and for a coordinator on the
 /// partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[allow(clippy::exhaustive_enums, reason = "a host must handle each")]
+#[allow(clippy::exhaustive_enums, reason = "a host must handle every variant")]
 #[must_use = "coordinators are elected and resign by it, and a removed replica's log is deleted"]
 pub enum Transition {
     /// The leader and its epoch are unchanged, or the registration has a stale partition epoch.

@@ -25,7 +25,7 @@ pub enum Origin {
 
 /// The type of a transaction marker. Kafka: `ControlRecordType`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[allow(clippy::exhaustive_enums, reason = "committed or not")]
+#[allow(clippy::exhaustive_enums, reason = "a marker is a commit or an abort")]
 #[doc(alias = "ControlRecordType")]
 pub enum MarkerKind {
     /// The transaction is aborted.
@@ -77,7 +77,7 @@ pub enum Content {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[allow(
     clippy::exhaustive_structs,
-    reason = "what Kafka's LogOffsetMetadata holds beside the offset"
+    reason = "the fields of Kafka's LogOffsetMetadata, without the offset"
 )]
 pub struct Position {
     /// The base offset of the segment.

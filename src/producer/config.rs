@@ -9,7 +9,7 @@ use super::verification::Guard;
 
 /// The time from which a producer's age is counted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-#[allow(clippy::exhaustive_enums, reason = "the record's time or the host's")]
+#[allow(clippy::exhaustive_enums, reason = "the record's timestamp or the append time")]
 pub enum ExpiryTime {
     /// The timestamp of the producer's last batch or marker, as in Kafka. In `CreateTime` topics,
     /// an old timestamp lets a producer expire at once, and a future timestamp keeps it forever.

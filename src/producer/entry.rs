@@ -43,7 +43,7 @@ pub struct ProducerEntry {
 
 /// How an applied batch changed its producer's transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_enums, reason = "a batch starts one, ends one, or neither")]
+#[allow(clippy::exhaustive_enums, reason = "a batch starts a transaction, ends it, or neither")]
 pub enum TransactionChange {
     /// No transaction started or ended, or an empty transaction ended.
     Unchanged,
@@ -340,7 +340,7 @@ pub const WINDOW: usize = 5;
 /// The cached metadata of an appended batch. Kafka: `BatchMetadata`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[allow(clippy::exhaustive_structs, reason = "what Kafka remembers, and its snapshots hold")]
+#[allow(clippy::exhaustive_structs, reason = "Kafka's BatchMetadata, as in its snapshots")]
 #[doc(alias = "BatchMetadata")]
 pub struct CachedBatch {
     /// The sequence of the last record; -1 if it has none.

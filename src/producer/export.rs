@@ -22,7 +22,7 @@ use crate::time::Timestamp;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(into = "StoredProducers", from = "StoredProducers"))]
-#[allow(clippy::exhaustive_structs, reason = "an exact state has no optional parts")]
+#[allow(clippy::exhaustive_structs, reason = "a host must store every field")]
 pub struct ExportedProducers {
     /// The producers, by ascending id.
     pub producers: Vec<ProducerRow>,
@@ -49,7 +49,7 @@ pub struct ExportedProducers {
 /// One producer of [`ExportedProducers`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[allow(clippy::exhaustive_structs, reason = "an exact state has no optional parts")]
+#[allow(clippy::exhaustive_structs, reason = "a host must store every field")]
 pub struct ProducerRow {
     /// The producer id, 0 and above.
     pub producer_id: i64,

@@ -16,7 +16,7 @@ use crate::time::Timestamp;
 /// The snapshot from which the producer state is rebuilt. The older the snapshot, the more of the
 /// log is replayed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-#[allow(clippy::exhaustive_enums, reason = "the newest, an older one, by offset, or none")]
+#[allow(clippy::exhaustive_enums, reason = "the newest snapshot, an older one, or none")]
 pub enum ReloadFrom {
     /// The newest snapshot, as in Kafka. It holds only the newest batch of each producer. A retry
     /// of an older batch then fails with `OUT_OF_ORDER_SEQUENCE_NUMBER`, and an idempotent client
@@ -276,7 +276,7 @@ fn check(saved: &SnapshotEntry, offset: i64) -> Result<(), ProducerLoadError> {
 
 /// How to rebuild the state of a log that has no snapshot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-#[allow(clippy::exhaustive_enums, reason = "it is read or not")]
+#[allow(clippy::exhaustive_enums, reason = "the log is scanned or not")]
 pub enum MissingSnapshots {
     /// Replay the log from its start, since producers may have written to it.
     #[default]

@@ -35,7 +35,7 @@ pub struct CompletedTransaction {
 /// been called.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[allow(clippy::exhaustive_structs, reason = "what is known of one")]
+#[allow(clippy::exhaustive_structs, reason = "the complete state of such a transaction")]
 pub struct OngoingTransaction {
     /// The offset of the first record.
     pub first_offset: i64,
@@ -57,7 +57,7 @@ impl OngoingTransaction {
 /// A transaction whose marker is not replicated yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[allow(clippy::exhaustive_structs, reason = "what is known of one")]
+#[allow(clippy::exhaustive_structs, reason = "the complete state of such a transaction")]
 pub struct UnreplicatedTransaction {
     /// The offset of the first record.
     pub first_offset: i64,
@@ -72,7 +72,7 @@ pub struct UnreplicatedTransaction {
 
 /// The first offset of a transaction that `read_committed` consumers may not read yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[allow(clippy::exhaustive_structs, reason = "an offset and where it lies")]
+#[allow(clippy::exhaustive_structs, reason = "an offset and its position in the log")]
 pub struct UnstableOffset {
     /// The offset, 0 and above.
     pub offset: i64,

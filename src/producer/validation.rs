@@ -15,7 +15,7 @@ use crate::transaction_version::TransactionVersion;
 
 /// What to do with a batch that passed validation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_enums, reason = "written or known")]
+#[allow(clippy::exhaustive_enums, reason = "a batch is appended, or is a duplicate")]
 #[must_use = "a duplicate must not be written again"]
 pub enum ProducerVerdict {
     /// Write the batch.
@@ -32,7 +32,7 @@ pub enum ProducerVerdict {
 
 /// At which sequence an unknown producer may start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-#[allow(clippy::exhaustive_enums, reason = "a batch has no other verdict")]
+#[allow(clippy::exhaustive_enums, reason = "the rules for a producer's first sequence")]
 pub enum FirstSequence {
     /// At any sequence: retention or expiration may have removed the producer's state (KIP-360).
     #[default]

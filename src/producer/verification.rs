@@ -50,7 +50,7 @@ impl Default for Guard {
 /// `TxnOffsetCommit` from version 5 on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[allow(clippy::exhaustive_enums, reason = "it does or does not")]
+#[allow(clippy::exhaustive_enums, reason = "a client supports epoch bumps or not")]
 pub enum EpochBump {
     /// The client supports transaction version 2.
     Supported,

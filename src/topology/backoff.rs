@@ -18,7 +18,7 @@ use crate::time::Monotonic;
 /// Conversion windows use epoch -2, the record value of an uncertain stored epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[allow(clippy::exhaustive_structs, reason = "the whole of it, for hosts that keep it elsewhere")]
+#[allow(clippy::exhaustive_structs, reason = "a host that stores it needs every field")]
 pub struct BackoffWindow {
     /// The topology epoch whose description is not requested during the window.
     pub epoch: i32,

@@ -8,7 +8,7 @@ use crate::random::Random;
 
 /// How to fence plugin calls that arrive late from a previous coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[allow(clippy::exhaustive_enums, reason = "one of the two is needed")]
+#[allow(clippy::exhaustive_enums, reason = "a plugin must use one of these two methods")]
 pub enum Fencing {
     /// The plugin keeps the highest [`Token`](super::Token) of each group, even after a delete, and
     /// ignores calls with a lower token.
@@ -32,7 +32,7 @@ pub enum Fencing {
 /// All brokers need the same config. A broker without a plugin removes groups even if their
 /// description is stored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-#[allow(clippy::exhaustive_enums, reason = "there is one or none")]
+#[allow(clippy::exhaustive_enums, reason = "a plugin is configured or not")]
 pub enum Plugin {
     /// No plugin. No description is requested from a member, and no group's removal is delayed.
     #[default]

@@ -23,7 +23,7 @@ use crate::time::Monotonic;
 
 /// The result of starting a cleanup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_enums, reason = "it starts, has nothing to do, or must not start")]
+#[allow(clippy::exhaustive_enums, reason = "a cleanup starts, is not needed, or is skipped")]
 pub enum Cleanup {
     /// The cleanup is in progress until [`TopologyEffect::CleanupEnded`].
     Started(OperationId),
@@ -35,7 +35,7 @@ pub enum Cleanup {
 
 /// How a classic join continues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_enums, reason = "it continues, is refused, or waits")]
+#[allow(clippy::exhaustive_enums, reason = "a join is admitted, is rejected, or waits")]
 pub enum ClassicJoin {
     /// Continue at once. If the group is an empty streams group, it may be converted.
     Admitted,

@@ -16,7 +16,7 @@ use crate::time::Monotonic;
 
 /// A metadata record to append: the group's current record, with new stored and failed epochs.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[allow(clippy::exhaustive_structs, reason = "what a record needs beside what the host has")]
+#[allow(clippy::exhaustive_structs, reason = "the record fields that the host does not have")]
 pub struct BeliefWrite {
     /// The group.
     pub group_id: Arc<str>,
@@ -26,7 +26,7 @@ pub struct BeliefWrite {
 
 /// Whether the records of a write must be in one batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[allow(clippy::exhaustive_enums, reason = "they must or need not")]
+#[allow(clippy::exhaustive_enums, reason = "a write is atomic or may be split")]
 pub enum Atomicity {
     /// The records must be in one batch.
     Atomic,

@@ -135,7 +135,7 @@ impl DeleteCall {
 /// Without fencing tokens, a call must not take effect after its result was reported. With tokens,
 /// a call that was reported as failed may still take effect, until the group's next call.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[allow(clippy::exhaustive_enums, reason = "Kafka distinguishes these")]
+#[allow(clippy::exhaustive_enums, reason = "the call results that Kafka distinguishes")]
 pub enum Ending {
     /// The call took effect.
     Done,
@@ -152,7 +152,7 @@ pub enum Ending {
 /// The classified result of a [`SetCall`]: success, a permanent failure or a transient failure.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[allow(clippy::exhaustive_enums, reason = "each case has its final write")]
+#[allow(clippy::exhaustive_enums, reason = "each variant determines the final write")]
 pub enum SetOutcome {
     /// The plugin holds the description.
     Stored,

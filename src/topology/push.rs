@@ -23,7 +23,7 @@ use crate::time::Monotonic;
 
 /// The result of checking the description in a push.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[allow(clippy::exhaustive_enums, reason = "it is there, well formed, or not")]
+#[allow(clippy::exhaustive_enums, reason = "a description is missing, malformed or valid")]
 pub enum Description {
     /// The field is null.
     Missing,

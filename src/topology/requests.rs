@@ -11,7 +11,7 @@ use crate::time::Monotonic;
 
 /// A heartbeat of a streams group whose response is ready and whose records are committed.
 #[derive(Clone, Copy, Debug)]
-#[allow(clippy::exhaustive_structs, reason = "plain values, made by the host")]
+#[allow(clippy::exhaustive_structs, reason = "plain values, constructed by hosts")]
 pub struct Heartbeat<'a> {
     /// The group.
     pub group_id: &'a str,
@@ -85,7 +85,7 @@ impl DescriptionStatus {
 
 /// The state of one group in a `StreamsGroupDescribe` request, as of the high watermark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "plain values, made by the host")]
+#[allow(clippy::exhaustive_structs, reason = "plain values, constructed by hosts")]
 pub struct Described {
     /// Whether the request asks for topology descriptions.
     pub is_requested: bool,
@@ -109,7 +109,7 @@ pub enum Describe {
 
 /// The result of a plugin's `get`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_enums, reason = "each case has its status")]
+#[allow(clippy::exhaustive_enums, reason = "each variant maps to a response status")]
 pub enum GetEnding {
     /// The description was found, and can be included in the response.
     Found,

@@ -26,7 +26,7 @@ use crate::time::Monotonic;
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(into = "StoredTopology", from = "StoredTopology"))]
-#[allow(clippy::exhaustive_structs, reason = "the whole of it")]
+#[allow(clippy::exhaustive_structs, reason = "a host must store every field")]
 pub struct TopologyState {
     /// The shard, if it is loaded.
     pub shard: Option<ShardState>,
@@ -126,7 +126,7 @@ const fn increment(counter: &mut u64) {
 /// A loaded shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[allow(clippy::exhaustive_structs, reason = "the whole of it")]
+#[allow(clippy::exhaustive_structs, reason = "a host must store every field")]
 pub struct ShardState {
     /// The earliest time at which the plugin may be called.
     pub calls_from: Monotonic,
@@ -137,7 +137,7 @@ pub struct ShardState {
 /// A plugin call in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[allow(clippy::exhaustive_structs, reason = "the whole of it")]
+#[allow(clippy::exhaustive_structs, reason = "a host must store every field")]
 pub struct CallState {
     /// The call's fencing token.
     pub token: Token,

@@ -221,7 +221,7 @@ impl Belief {
 
 /// Whether a group has members. Static members that have left temporarily count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[allow(clippy::exhaustive_enums, reason = "it has or has not")]
+#[allow(clippy::exhaustive_enums, reason = "a group has members or is empty")]
 pub enum Life {
     /// The group has at least one member.
     Live,
@@ -231,7 +231,7 @@ pub enum Life {
 
 /// What this module needs to know of a streams group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[allow(clippy::exhaustive_structs, reason = "plain values, made by the host")]
+#[allow(clippy::exhaustive_structs, reason = "plain values, constructed by hosts")]
 pub struct StreamsGroup {
     /// The group's current topology epoch; `None` if the group has no topology yet.
     pub current: Option<TopologyEpoch>,
@@ -286,7 +286,7 @@ impl<G: Groups + ?Sized> Groups for &G {
 
 /// The kind of operation that is about to call the plugin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[allow(clippy::exhaustive_enums, reason = "the plugin knows two calls that change it")]
+#[allow(clippy::exhaustive_enums, reason = "only two plugin calls change a description")]
 pub enum Caller {
     /// A push, which will set a description. Its group may have members.
     Push,
@@ -297,7 +297,7 @@ pub enum Caller {
 
 /// The barrier: what has to be committed before the plugin is called.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_enums, reason = "each case needs another step of its host")]
+#[allow(clippy::exhaustive_enums, reason = "a host must handle every variant")]
 pub enum Mark {
     /// The plugin must not be called: the group no longer exists, has members again, or has no
     /// description to delete.

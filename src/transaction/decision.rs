@@ -22,7 +22,7 @@ use crate::transaction_version::TransactionVersion;
 /// What to do about a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use = "a decision has no effect by itself"]
-#[allow(clippy::exhaustive_enums, reason = "all that the rules do")]
+#[allow(clippy::exhaustive_enums, reason = "a host must handle every variant")]
 pub enum TransactionDecision {
     /// Write this change, apply it, then respond.
     Write(EntryChange),

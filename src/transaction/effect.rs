@@ -97,7 +97,7 @@ impl From<TransactionAnswer> for TransactionResponse {
 /// A [`TransactionOutput`] that allocates nothing, from
 /// [`poll_effect`](super::TransactionCoordinator::poll_effect).
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_enums, reason = "a host carries out all of them")]
+#[allow(clippy::exhaustive_enums, reason = "a host must execute every variant")]
 pub enum TransactionEffect {
     /// Write the [records](super::TransactionCoordinator::records) of this write to the
     /// coordinator's partition, in one batch. Then call
@@ -135,7 +135,7 @@ pub enum TransactionEffect {
 /// The response to a request, in a [`TransactionEffect`].
 #[doc(alias = "response")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_enums, reason = "one for each request")]
+#[allow(clippy::exhaustive_enums, reason = "one variant for each request type")]
 pub enum TransactionAnswer {
     /// The response to `InitProducerId`, with the client's new producer id and epoch.
     InitProducerId(Result<ProducerKey, TransactionError>),
@@ -175,7 +175,7 @@ impl TransactionMarker {
 
 /// The result of writing a marker to one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[allow(clippy::exhaustive_enums, reason = "there is a response or not")]
+#[allow(clippy::exhaustive_enums, reason = "a response, no response, or a deleted partition")]
 pub enum MarkOutcome {
     /// The leader responded with this error code.
     Answered(ErrorCode),

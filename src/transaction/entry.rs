@@ -25,7 +25,7 @@ pub(super) const NO_TIMEOUT: i32 = i32::MAX;
 /// and in the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-#[allow(clippy::exhaustive_enums, reason = "the states of Kafka's log")]
+#[allow(clippy::exhaustive_enums, reason = "the states in Kafka's transaction log")]
 #[repr(u8)]
 pub enum TransactionState {
     /// The producer is known and has not begun a transaction.
@@ -109,7 +109,7 @@ impl fmt::Display for TransactionState {
 
 /// A producer id and epoch, which a client sends with every request and every batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-#[allow(clippy::exhaustive_structs, reason = "a pair")]
+#[allow(clippy::exhaustive_structs, reason = "a pair of protocol fields")]
 #[doc(alias = "ProducerIdAndEpoch")]
 pub struct ProducerKey {
     /// The producer id.
@@ -208,7 +208,7 @@ impl TransactionValues {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(into = "StoredEntry", from = "StoredEntry"))]
-#[allow(clippy::exhaustive_structs, reason = "what a host that keeps its own rows stores")]
+#[allow(clippy::exhaustive_structs, reason = "a host with its own storage needs every field")]
 #[doc(alias = "TransactionMetadata")]
 pub struct TransactionEntry {
     /// Everything except the partitions.
@@ -335,7 +335,7 @@ pub enum PartitionChange {
 /// [applied](TransactionEntry::apply) once it is committed. Kafka: `TxnTransitMetadata`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use = "a change takes effect when its record is written"]
-#[allow(clippy::exhaustive_structs, reason = "what a host that keeps its own rows stores")]
+#[allow(clippy::exhaustive_structs, reason = "a host with its own storage needs every field")]
 #[doc(alias = "TxnTransitMetadata")]
 pub struct EntryChange {
     /// The new values.

@@ -18,7 +18,7 @@ pub type ProducerIdSlot = Option<Result<i64, ErrorCode>>;
 
 /// The environment passed to each call: clocks, the transaction version and the next producer id.
 #[derive(Debug)]
-#[allow(clippy::exhaustive_structs, reason = "made by hosts, with all its parts")]
+#[allow(clippy::exhaustive_structs, reason = "hosts construct it and must set every field")]
 pub struct TransactionEnv<'a> {
     /// The monotonic time, for deadlines.
     pub now: Monotonic,

@@ -103,7 +103,7 @@ impl Preamble {
 ///     Err(WireError::CountTooLarge { field: "topics", count: 2_147_483_647, .. })
 /// ));
 /// ```
-#[allow(clippy::needless_pass_by_value, reason = "what is decoded shares its bytes")]
+#[allow(clippy::needless_pass_by_value, reason = "the decoded message shares the buffer")]
 pub fn decode_request(request: Bytes) -> Result<(RequestHeader, RequestKind), WireError> {
     let Preamble { api_key, api_version: version, .. } = Preamble::read(&request)?;
     let checked = validation::check_request(&request, api_key, version)?;
@@ -202,7 +202,7 @@ pub(super) fn decode_response_as<R: Decodable>(
 /// Validates and decodes a response. A peer that does not support the version of an `ApiVersions`
 /// request responds at version 0 (KIP-511), so an `ApiVersions` response that fails to decode is
 /// retried as version 0.
-#[allow(clippy::needless_pass_by_value, reason = "what is decoded shares its bytes")]
+#[allow(clippy::needless_pass_by_value, reason = "the decoded message shares the buffer")]
 fn decode_checked<T, E: Display>(
     response: Bytes,
     key: ApiKey,

@@ -46,7 +46,7 @@ pub use decode::{
 };
 pub use encode::{encode_request, encode_response};
 pub use error::WireError;
-#[expect(deprecated, reason = "it stays where it was")]
+#[expect(deprecated, reason = "the released path must stay valid")]
 pub use validation::supported_versions;
 pub use validation::{request_versions, supported_response_versions};
 

@@ -23,7 +23,7 @@ const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 
 /// One step of a metadata update. See [`Replication::apply`].
 #[derive(Debug)]
-#[allow(clippy::exhaustive_enums, reason = "a host must execute each")]
+#[allow(clippy::exhaustive_enums, reason = "a host must execute every variant")]
 #[must_use = "the broker acts on old metadata unless each step is executed"]
 pub enum MetadataStep {
     /// Delete or rename the stored logs that are [stray](Replication::is_stray). This is the
@@ -136,7 +136,7 @@ impl Replication {
     ///
     /// # Errors
     /// [`ReplicaError`].
-    #[allow(clippy::needless_pass_by_value, reason = "the partition keeps the epochs")]
+    #[allow(clippy::needless_pass_by_value, reason = "the partition stores the leader epochs")]
     pub fn open(
         &mut self,
         change: ReplicaChange,

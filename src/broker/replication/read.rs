@@ -156,7 +156,7 @@ impl<R> FetchResult<R> {
 
 /// One partition of a `ListOffsets` request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "the wire's fields, constructed by hosts")]
+#[allow(clippy::exhaustive_structs, reason = "protocol fields, constructed by hosts")]
 pub struct ListOffsetsQuery {
     /// The version of the request.
     pub version: i16,
@@ -284,7 +284,7 @@ impl PartitionLog {
     /// Completes a [read](Replication::read). `read` is called with a range of offsets, unless
     /// there is nothing to read. It returns whole batches within the request's byte limits,
     /// starting with the batch that contains the first offset. No batch may end beyond the range.
-    #[allow(clippy::needless_pass_by_value, reason = "a decision holds for one read")]
+    #[allow(clippy::needless_pass_by_value, reason = "a decision is valid for one read")]
     pub fn read<R>(
         &self,
         pending: PendingRead,

@@ -11,7 +11,7 @@ use core::slice;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(
     clippy::exhaustive_structs,
-    reason = "what a session knows of a partition; hosts construct it to restore one"
+    reason = "a partition's session state; hosts construct it to restore a session"
 )]
 pub struct SessionPartition<'a> {
     /// The topic's id, or [`TopicId::ZERO`] if the fetcher does not know it.

@@ -10,7 +10,7 @@ use core::fmt;
 
 /// The top-level fields of a `FetchResponse`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "the wire's fields, constructed by hosts")]
+#[allow(clippy::exhaustive_structs, reason = "protocol fields, constructed by hosts")]
 pub struct ResponseHead {
     /// The version of the Fetch API that the response was decoded at.
     pub version: i16,
@@ -24,7 +24,7 @@ pub struct ResponseHead {
 
 /// A topic of a fetch response, with its partition indexes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "the wire's fields, constructed by hosts")]
+#[allow(clippy::exhaustive_structs, reason = "protocol fields, constructed by hosts")]
 #[doc(alias = "FetchableTopicResponse")]
 pub struct AnsweredTopic<'a, P> {
     /// The topic's id. Used from version 13 on.

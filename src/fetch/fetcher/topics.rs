@@ -170,7 +170,7 @@ pub(super) struct KnownIds {
     pending_count: usize,
 }
 
-#[allow(clippy::indexing_slicing, reason = "the index holds numbers of ids")]
+#[allow(clippy::indexing_slicing, reason = "`index` holds only valid indexes into `ids`")]
 impl KnownIds {
     pub(super) fn new(hasher: FixedState) -> Self {
         Self {

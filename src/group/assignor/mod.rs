@@ -50,7 +50,7 @@ use buckets::Buckets;
 
 /// A topic that members of the group subscribe to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "made by hosts, with all its parts")]
+#[allow(clippy::exhaustive_structs, reason = "hosts construct it and must set every field")]
 pub struct TopicSpec {
     /// The topic's id.
     pub id: TopicId,
@@ -60,7 +60,7 @@ pub struct TopicSpec {
 
 /// A member of the group. It refers to topics by their indexes in [`GroupSpec::topics`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "made by hosts, with all its parts")]
+#[allow(clippy::exhaustive_structs, reason = "hosts construct it and must set every field")]
 pub struct MemberSpec<'a> {
     /// The member's id.
     pub id: &'a str,
@@ -88,7 +88,7 @@ pub enum Subscriptions {
 
 /// The input of an assignor: a group's members and their subscribed topics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "made by hosts, with all its parts")]
+#[allow(clippy::exhaustive_structs, reason = "hosts construct it and must set every field")]
 pub struct GroupSpec<'a> {
     /// The topics. Their order may affect the assignment.
     pub topics: &'a [TopicSpec],

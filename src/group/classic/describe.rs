@@ -106,7 +106,7 @@ pub struct InspectedClassicGroup<'a> {
 #[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-#[allow(clippy::struct_excessive_bools, reason = "each is its own fact")]
+#[allow(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub struct InspectedClassicMember<'a> {
     pub member_id: &'a str,
     pub instance_id: Option<&'a str>,

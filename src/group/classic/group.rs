@@ -323,7 +323,7 @@ impl ClassicGroupMut<'_> {
 
 /// The membership status of a client that sends `JoinGroup`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[allow(clippy::exhaustive_enums, reason = "all that the rule tells apart")]
+#[allow(clippy::exhaustive_enums, reason = "admission distinguishes only these cases")]
 pub enum Joiner {
     /// Not a member of the group.
     Stranger,

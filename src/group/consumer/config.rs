@@ -16,7 +16,7 @@ pub(in crate::group) type SharedAssignor = Arc<dyn Assignor + Send + Sync>;
 /// Which online migrations between the classic protocol and the consumer protocol (KIP-848) are
 /// allowed: Kafka's `group.consumer.migration.policy`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-#[allow(clippy::exhaustive_enums, reason = "the values of Kafka's property")]
+#[allow(clippy::exhaustive_enums, reason = "the values of Kafka's config")]
 #[doc(alias = "ConsumerGroupMigrationPolicy")]
 pub enum MigrationPolicy {
     /// Both upgrades and downgrades.

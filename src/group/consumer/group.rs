@@ -407,7 +407,7 @@ impl ConsumerGroup {
     }
 
     /// Whether every member of the classic protocol supports a protocol of this name. O(1).
-    pub(in crate::group) fn all_support(&self, protocol: &str) -> bool {
+    pub(in crate::group) fn supports_classic_protocol(&self, protocol: &str) -> bool {
         let members = self.classic_members();
         members == 0 || self.typed.protocols.is_supported_by(protocol, members)
     }

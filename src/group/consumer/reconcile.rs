@@ -10,7 +10,7 @@ use crate::topic::{TopicId, TopicIdPartition};
 
 /// The input of [`reconcile`]: a member's target assignment, and the fields of its heartbeat.
 #[derive(Clone, Copy, Debug)]
-#[allow(clippy::exhaustive_structs, reason = "a kernel's inputs")]
+#[allow(clippy::exhaustive_structs, reason = "the inputs of a pure function")]
 pub struct MemberTarget<'a> {
     /// The assignment epoch.
     pub epoch: i32,
@@ -197,7 +197,7 @@ fn revoke_unsubscribed(
 
 /// A partition that a member owns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-#[allow(clippy::exhaustive_structs, reason = "all that the record holds")]
+#[allow(clippy::exhaustive_structs, reason = "the fields of the record")]
 pub struct OwnedPartition {
     /// The partition.
     pub partition: TopicIdPartition,
@@ -210,7 +210,7 @@ pub struct OwnedPartition {
 ///
 /// Both lists are sorted and without duplicates, and they are disjoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "all that the record holds")]
+#[allow(clippy::exhaustive_structs, reason = "the fields of the record")]
 pub struct CurrentAssignment {
     /// The reconciliation state.
     pub state: MemberState,

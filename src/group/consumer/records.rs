@@ -31,7 +31,9 @@ impl<'a> Change<'a, Consumer> {
     ///
     /// # Errors
     /// [`GroupRecordError::Text`], if an id or regex is not UTF-8, so no request can refer to it.
-    pub(in crate::group) fn of(record: &GroupRecord<'a>) -> Result<Option<Self>, GroupRecordError> {
+    pub(in crate::group) fn from_record(
+        record: &GroupRecord<'a>,
+    ) -> Result<Option<Self>, GroupRecordError> {
         let id = |string: &Text<'a>| string.as_str().ok_or(GroupRecordError::Text);
         Ok(Some(match record {
             GroupRecord::ConsumerGroupMetadata { value, .. } => {

@@ -16,7 +16,7 @@ use crate::time::Timestamp;
 
 /// The result of a regex resolution: the topics that match each regex of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "all that decides")]
+#[allow(clippy::exhaustive_structs, reason = "the inputs of a pure function")]
 #[doc(alias = "ResolvedRegularExpression")]
 pub struct ResolvedExpressions<'a> {
     /// The [offset](crate::metadata::MetadataImage::offset) of the metadata image that the regexes

@@ -48,7 +48,7 @@ pub struct ConsumerHeartbeat<'a> {
 /// A subscribed topic regex. The crate has no regex engine: the host compiles the pattern with RE2
 /// syntax, and matches whole topic names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "all that decides")]
+#[allow(clippy::exhaustive_structs, reason = "the inputs of a pure function")]
 #[doc(alias = "SubscribedTopicRegex")]
 pub struct TopicExpression<'a> {
     /// The pattern.
@@ -59,7 +59,7 @@ pub struct TopicExpression<'a> {
 
 /// The response to a [`ConsumerHeartbeat`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "the fields of the answer")]
+#[allow(clippy::exhaustive_structs, reason = "the fields of the response")]
 #[doc(alias = "ConsumerGroupHeartbeatResponse")]
 pub struct ConsumerHeartbeatAnswer {
     /// The member id that the coordinator generated; `None` if the request had one.

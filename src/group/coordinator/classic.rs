@@ -473,9 +473,7 @@ impl GroupCoordinator {
                 group.timer(member, timeout)
             }
             Undo::Consumer(ModernUndo {
-                group,
-                former: UndoEntry::MemberRemoved(_, it, _),
-                ..
+                group, entry: UndoEntry::MemberRemoved(_, it, _), ..
             }) if *group == incarnation.key && it.id() == member_id => {
                 Some(it.timers.slot(timeout))
             }

@@ -99,7 +99,7 @@ impl GroupCoordinator {
             }
             _ => {}
         }
-        if let Some(change) = Change::<Consumer>::of(&record)? {
+        if let Some(change) = Change::<Consumer>::from_record(&record)? {
             self.replay_modern(id, change, value.is_none());
         }
         Ok(())

@@ -322,7 +322,7 @@ impl GroupCoordinator {
     fn schedule_expiration(&mut self, env: &GroupEnv<'_>) {
         let is_done = self.expiration_cursor.is_none();
         let delay_ms = if is_done { self.config.retention_check_interval_ms } else { 0 };
-        self.next_expiration = Some(self.runtime.timers.due(env.now.saturating_add(delay_ms)));
+        self.next_expiration = Some(self.runtime.timers.deadline(env.now.saturating_add(delay_ms)));
     }
 
     fn expire(&mut self, id: Text<'_>, env: &GroupEnv<'_>) {

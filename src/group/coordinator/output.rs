@@ -152,7 +152,7 @@ impl GroupResponse {
 /// An action for the host, to be executed in order. New hosts use [`GroupOutput`], because this
 /// enum is exhaustive and cannot gain variants.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_enums, reason = "a host carries out all of them")]
+#[allow(clippy::exhaustive_enums, reason = "a host must execute every variant")]
 pub enum GroupEffect {
     /// As [`GroupOutput::Append`].
     Append(GroupWrite),
@@ -178,7 +178,7 @@ pub enum GroupEffect {
 /// The response to a request. New hosts use [`GroupResponse`], because this enum is exhaustive and
 /// cannot gain variants.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_enums, reason = "one for each request")]
+#[allow(clippy::exhaustive_enums, reason = "one variant for each request type")]
 pub enum GroupAnswer {
     /// To `JoinGroup`.
     Join(JoinAnswer),

@@ -78,7 +78,7 @@ struct UndoSummary {
 
 impl UndoSummary {
     fn add<K: GroupType>(&mut self, undo: &ModernUndo<K>) {
-        self.is_assignment |= matches!(undo.former, UndoEntry::TargetMetadata(..));
+        self.is_assignment |= matches!(undo.entry, UndoEntry::TargetMetadata(..));
         self.members.extend(undo.member());
     }
 }
@@ -148,7 +148,7 @@ impl GroupCoordinator {
                 Undo::Streams(undo) => summary.add(undo),
                 Undo::Consumer(undo) => {
                     summary.add(undo);
-                    if let UndoEntry::Group(ConsumerRecord::Regex(regex, _)) = &undo.former {
+                    if let UndoEntry::Group(ConsumerRecord::Regex(regex, _)) = &undo.entry {
                         let group =
                             self.groups.get(undo.group).and_then(|it| Consumer::of(&it.kind));
                         let regex = group.and_then(|group| group.regex_entry(regex));

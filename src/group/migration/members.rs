@@ -58,7 +58,7 @@ impl ConsumerGroupMut<'_> {
             .check_size(by_id, by_instance, max)
             .map_err(|_| refused(ClassicGroupError::Full { max }))?;
         let is_compatible = join.protocol_type == CONSUMER
-            && join.protocols.iter().any(|protocol| group.all_support(protocol.name));
+            && join.protocols.iter().any(|protocol| group.supports_classic_protocol(protocol.name));
         if !is_compatible {
             return Err(refused(ClassicGroupError::Protocols));
         }

@@ -127,7 +127,7 @@ impl ModernConfig {
 
 /// The effective configs of one group.
 #[derive(Clone, Copy, Debug)]
-#[allow(clippy::struct_field_names, reason = "the unit")]
+#[allow(clippy::struct_field_names, reason = "the suffix `_ms` is the unit")]
 pub(in crate::group) struct ModernSettings {
     pub(in crate::group) session_timeout_ms: i32,
     pub(in crate::group) heartbeat_interval_ms: i32,

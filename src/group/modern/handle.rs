@@ -65,8 +65,8 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
     pub(in crate::group) fn write(&mut self, change: Change<'_, K>) {
         change.put(self.id, self.journal.records());
         let (had_members, state) = (!self.group.is_empty(), K::state(self.group));
-        if let Some(former) = self.group.apply(change) {
-            self.journal.push_undo(ModernUndo { group: self.key, former, state });
+        if let Some(entry) = self.group.apply(change) {
+            self.journal.push_undo(ModernUndo { group: self.key, entry, state });
         }
         if had_members && self.group.is_empty() {
             self.emptied.push(self.key);

@@ -29,7 +29,7 @@ pub(in crate::group) fn is_blank(string: &str) -> bool {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[allow(
     clippy::exhaustive_enums,
-    reason = "Kafka's states, and one for all that later versions add"
+    reason = "Kafka's member states, and one for states that later versions add"
 )]
 pub enum MemberState {
     /// The member is fully reconciled with the target assignment of its epoch.

@@ -15,7 +15,7 @@ use crate::sort::sort_by_key;
 #[derive(Clone, Debug)]
 pub(in crate::group) struct ModernUndo<K: GroupType> {
     pub(in crate::group) group: GroupKey,
-    pub(in crate::group) former: UndoEntry<K>,
+    pub(in crate::group) entry: UndoEntry<K>,
     /// The state of the group before the record.
     pub(in crate::group) state: K::State,
 }
@@ -23,7 +23,7 @@ pub(in crate::group) struct ModernUndo<K: GroupType> {
 impl<K: GroupType> ModernUndo<K> {
     /// The member that this entry restores or changes.
     pub(in crate::group) const fn member(&self) -> Option<MemberKey> {
-        match self.former {
+        match self.entry {
             UndoEntry::Member(key, _) | UndoEntry::MemberRemoved(key, ..) => Some(key),
             UndoEntry::Group(_) | UndoEntry::TargetMetadata(..) | UndoEntry::MemberAdded(_) => None,
         }
@@ -38,7 +38,7 @@ impl<K: GroupType> HeapSize for ModernUndo<K> {
             MemberField::Assignment(Some(it)) => it.assignment.heap_size(),
             _ => 0,
         };
-        match &self.former {
+        match &self.entry {
             UndoEntry::TargetMetadata(..) | UndoEntry::MemberAdded(_) => 0,
             UndoEntry::Group(record) => record.heap_size(),
             UndoEntry::Member(_, field) => field_bytes(field),
@@ -66,7 +66,7 @@ impl<K: GroupType> ModernGroup<K> {
         changes: impl Iterator<Item = &'a ModernUndo<K>>,
     ) -> Cow<'a, Self> {
         let mut group = Cow::Borrowed(self);
-        changes.for_each(|undo| group.to_mut().roll_back(undo.former.clone()));
+        changes.for_each(|undo| group.to_mut().roll_back(undo.entry.clone()));
         group
     }
 
@@ -82,7 +82,7 @@ impl<K: GroupType> ModernGroup<K> {
         let mut metadata = now.filter(|member| member.has_metadata).map(Member::metadata);
         let mut current = now.and_then(|member| member.current.as_ref());
         for undo in changes {
-            let field = match &undo.former {
+            let field = match &undo.entry {
                 UndoEntry::MemberAdded(new) if key == Some(*new) => {
                     (key, metadata, current) = (None, None, None);
                     continue;
@@ -114,7 +114,7 @@ impl<K: GroupType> ModernGroup<K> {
         timers: &mut Timers<TimerKey>,
     ) -> Option<DroppedTimers> {
         let mut dropped = None;
-        if let UndoEntry::MemberAdded(key) = undo.former
+        if let UndoEntry::MemberAdded(key) = undo.entry
             && let Some(member) = self.member_mut(key)
         {
             // The timers of a classic member start only when its join is committed.
@@ -125,9 +125,8 @@ impl<K: GroupType> ModernGroup<K> {
             });
             member.timers.cancel(timers);
         }
-        let restored =
-            undo.member().filter(|_| matches!(undo.former, UndoEntry::MemberRemoved(..)));
-        self.roll_back(undo.former);
+        let restored = undo.member().filter(|_| matches!(undo.entry, UndoEntry::MemberRemoved(..)));
+        self.roll_back(undo.entry);
         if let Some((key, member)) = restored.and_then(|key| Some((key, self.member_mut(key)?))) {
             member.timers.resume(undo.group, key, timers);
         }

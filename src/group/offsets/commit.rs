@@ -21,7 +21,7 @@ const RECORD_BYTES: usize = 80;
 /// The error of a commit whose batch is too large for any log. The request has the group id and
 /// topic name once, but each record repeats them, so the size is checked while encoding.
 const TOO_LARGE: OffsetsError =
-    OffsetsError::NotWritten { code: WriteFailure::Refused(ErrorCode::MessageTooLarge).code() };
+    OffsetsError::NotWritten { code: WriteFailure::Rejected(ErrorCode::MessageTooLarge).code() };
 
 /// The inputs of a commit in addition to its request and its group.
 #[derive(Clone, Copy, Debug)]

@@ -22,7 +22,7 @@ use crate::topic::TopicId;
 
 /// An action for the host to execute. Execute effects in the order in which they are polled.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_enums, reason = "a host carries out all of them")]
+#[allow(clippy::exhaustive_enums, reason = "a host must execute every variant")]
 pub enum OffsetsEffect {
     /// Append this batch to the partition, then call [`appended`](Offsets::appended). No further
     /// `Append` is emitted before that call.

@@ -42,7 +42,7 @@ pub struct CommitOffsets<'a> {
 
 /// The producer id and epoch of a transactional commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[allow(clippy::exhaustive_structs, reason = "what names a producer")]
+#[allow(clippy::exhaustive_structs, reason = "a producer id and epoch")]
 #[doc(alias = "ProducerIdAndEpoch")]
 pub struct Producer {
     /// The producer's id.
@@ -129,7 +129,7 @@ pub struct OffsetToFetch<'a> {
 
 /// The result for one partition of an `OffsetFetch`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[allow(clippy::exhaustive_enums, reason = "all that Kafka answers")]
+#[allow(clippy::exhaustive_enums, reason = "the possible results of an OffsetFetch")]
 pub enum FetchedOffset {
     /// No offset is committed: offset -1, without an error.
     None,
@@ -148,7 +148,7 @@ pub enum FetchedOffset {
 
 /// The offsets of a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_enums, reason = "all or some")]
+#[allow(clippy::exhaustive_enums, reason = "all offsets, or the requested offsets")]
 pub enum FetchedOffsets {
     /// One result for each requested partition, in the order of the request.
     Asked(Vec<FetchedOffset>),
@@ -183,7 +183,7 @@ impl RefusedPartitions {
 
 /// The response to a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_enums, reason = "one for each request")]
+#[allow(clippy::exhaustive_enums, reason = "one variant for each request type")]
 // Released with this representation.
 #[repr(u64)]
 #[doc(alias("OffsetCommitResponse", "OffsetFetchResponse", "OffsetDeleteResponse"))]

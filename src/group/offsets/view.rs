@@ -37,7 +37,7 @@ pub enum ClassicState {
 
 /// A classic group.
 #[derive(Clone, Copy, Debug)]
-#[allow(clippy::exhaustive_structs, reason = "made by hosts, with all its parts")]
+#[allow(clippy::exhaustive_structs, reason = "hosts construct it and must set every field")]
 pub struct ClassicView<'a> {
     /// The group's state.
     pub state: ClassicState,
@@ -62,7 +62,7 @@ pub struct ClassicView<'a> {
 /// Also used for streams groups: a member's assignment is the partitions of its tasks, and the
 /// group subscribes to the source topics of its topology.
 #[derive(Clone, Copy, Debug)]
-#[allow(clippy::exhaustive_structs, reason = "made by hosts, with all its parts")]
+#[allow(clippy::exhaustive_structs, reason = "hosts construct it and must set every field")]
 pub struct ConsumerView<'a> {
     /// When the group became empty; `None` if it has members. Kafka does not persist this time:
     /// after a load, pass the time of the load.
@@ -75,7 +75,7 @@ pub struct ConsumerView<'a> {
 
 /// A member of a consumer group.
 #[derive(Clone, Copy)]
-#[allow(clippy::exhaustive_structs, reason = "made by hosts, with all its parts")]
+#[allow(clippy::exhaustive_structs, reason = "hosts construct it and must set every field")]
 pub struct MemberView<'a> {
     /// The member epoch.
     pub epoch: i32,
@@ -97,7 +97,7 @@ impl fmt::Debug for MemberView<'_> {
 
 /// The topics that a group subscribes to.
 #[derive(Clone, Copy)]
-#[allow(clippy::exhaustive_enums, reason = "known or not")]
+#[allow(clippy::exhaustive_enums, reason = "the subscription is known or unknown")]
 pub enum Topics<'a> {
     /// The subscribed topics are not known.
     Unknown,

@@ -16,12 +16,12 @@ use crate::error_code::ErrorCode;
 use crate::group::heap::{self, HeapSize};
 use crate::time::Timestamp;
 
-/// Why a write failed or timed out. `Refused` has the error code with which the log rejected it.
+/// Why a write failed or timed out. `Rejected` has the error code with which the log rejected it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum WriteFailure {
-    Refused(ErrorCode),
+    Rejected(ErrorCode),
     /// The log rejected an earlier write, or a write shared with other requests.
-    RefusedWithOthers,
+    RejectedWithOthers,
     TimedOut,
     /// This broker does not coordinate the group any more.
     Closed,
@@ -30,15 +30,15 @@ pub(crate) enum WriteFailure {
 impl WriteFailure {
     /// Whether the log rejected the request's own records as too large.
     pub(crate) const fn is_too_large(self) -> bool {
-        matches!(self, Self::Refused(ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge))
+        matches!(self, Self::Rejected(ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge))
     }
 
     /// The error code of the response.
     pub(crate) const fn code(self) -> ErrorCode {
         match self {
-            Self::RefusedWithOthers | Self::TimedOut => ErrorCode::CoordinatorNotAvailable,
+            Self::RejectedWithOthers | Self::TimedOut => ErrorCode::CoordinatorNotAvailable,
             Self::Closed => ErrorCode::NotCoordinator,
-            Self::Refused(code) => match code {
+            Self::Rejected(code) => match code {
                 ErrorCode::UnknownTopicOrPartition
                 | ErrorCode::NotEnoughReplicas
                 | ErrorCode::RequestTimedOut => ErrorCode::CoordinatorNotAvailable,
@@ -400,9 +400,9 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
         self.failed.extend(self.deferred.drain(from..).map(|deferred| {
             let has_records = deferred.operation.first_write.is_some_and(|first| first <= id.0);
             let failure = if has_records && !is_shared {
-                WriteFailure::Refused(code)
+                WriteFailure::Rejected(code)
             } else {
-                WriteFailure::RefusedWithOthers
+                WriteFailure::RejectedWithOthers
             };
             (deferred.event, failure)
         }));

@@ -131,7 +131,7 @@ impl<U: HeapSize, T, E, S: UndoLog> Runtime<U, T, E, S> {
     ) {
         let operation = self.journal.finish(kind, time);
         if let Some(event) = event {
-            let due = self.timers.due(now.saturating_add(self.commit_timeout_ms.into()));
+            let due = self.timers.deadline(now.saturating_add(self.commit_timeout_ms.into()));
             self.journal.defer(operation, due, event);
         }
     }
@@ -188,7 +188,7 @@ impl<G, U: From<G> + HeapSize, T, S: UndoLog> GroupJournal<G> for Journal<U, T, 
 }
 
 /// The clocks, metadata and randomness for one operation. The coordinator keeps none of them.
-#[allow(clippy::exhaustive_structs, reason = "made by hosts, with all its parts")]
+#[allow(clippy::exhaustive_structs, reason = "hosts construct it and must set every field")]
 pub struct GroupEnv<'a> {
     /// The monotonic time, for deadlines.
     pub now: Monotonic,

@@ -77,7 +77,7 @@ impl<K: Copy> Timers<K> {
     }
 
     /// Returns a deadline that is ordered with these timers, but is not queued here.
-    pub(crate) const fn due(&mut self, at: Monotonic) -> Deadline {
+    pub(crate) const fn deadline(&mut self, at: Monotonic) -> Deadline {
         self.sequence += 1;
         Deadline { at, order: self.sequence }
     }
@@ -85,7 +85,7 @@ impl<K: Copy> Timers<K> {
     /// Sets or resets a timer. O(1) if a running timer is postponed, else O(log timers).
     #[inline]
     pub(crate) fn set(&mut self, timer: &mut Option<Timer>, key: K, at: Monotonic) {
-        let due = self.due(at);
+        let due = self.deadline(at);
         match timer {
             // For equal times the new deadline sorts later, because it was set last.
             Some(timer) if timer.queued.at <= at => timer.due = due,

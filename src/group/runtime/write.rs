@@ -15,7 +15,7 @@ pub struct GroupWriteId(pub(in crate::group) u64);
 
 /// The batch type of a write: non-transactional, transactional, or a transaction marker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-#[allow(clippy::exhaustive_enums, reason = "a host writes all of them")]
+#[allow(clippy::exhaustive_enums, reason = "a host must write every variant")]
 pub enum GroupWriteKind {
     /// Non-transactional records.
     #[default]

@@ -8,7 +8,7 @@ use crate::group::modern::{MemberState, UnknownMemberState};
 
 /// A member's target assignment, and the owned tasks in its request.
 #[derive(Clone, Copy, Debug)]
-#[allow(clippy::exhaustive_structs, reason = "all that decides")]
+#[allow(clippy::exhaustive_structs, reason = "the inputs of a pure function")]
 pub struct TaskTarget<'a> {
     /// The epoch of the target assignment.
     pub epoch: i32,
@@ -20,7 +20,7 @@ pub struct TaskTarget<'a> {
 
 /// Which process holds a task in a role, assigned or pending revocation, relative to a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-#[allow(clippy::exhaustive_enums, reason = "all that decides")]
+#[allow(clippy::exhaustive_enums, reason = "the inputs of a pure function")]
 pub enum Holder {
     /// No member holds the task.
     None,

@@ -9,7 +9,7 @@ use crate::sort::sort;
 
 /// The unit of work of a streams group: one partition of each input of a subtopology.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-#[allow(clippy::exhaustive_structs, reason = "all that names a task")]
+#[allow(clippy::exhaustive_structs, reason = "the fields that identify a task")]
 pub struct Task {
     /// The id of the subtopology.
     pub subtopology: Arc<str>,
@@ -121,7 +121,7 @@ impl FromIterator<(TaskRole, Task)> for Tasks {
 
 /// Tasks that a member holds, with the assignment epochs of the active tasks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "all that the record holds")]
+#[allow(clippy::exhaustive_structs, reason = "the fields of the record")]
 #[doc(alias = "TasksTupleWithEpochs")]
 pub struct OwnedTasks {
     /// The tasks.
@@ -145,7 +145,7 @@ impl OwnedTasks {
 
 /// A member's current assignment: the value of its `StreamsGroupCurrentMemberAssignment` record.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "all that the record holds")]
+#[allow(clippy::exhaustive_structs, reason = "the fields of the record")]
 pub struct CurrentTasks {
     /// The member's reconciliation state. Its code in the record is one higher than in a consumer
     /// group's record.

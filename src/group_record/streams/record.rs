@@ -43,7 +43,7 @@ pub type StreamsGroupTargetAssignmentMetadataValue = ConsumerGroupTargetAssignme
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "every key begins with the group")]
+#[allow(clippy::exhaustive_structs, reason = "every record key starts with the group id")]
 pub struct StreamsGroupRecord<'a> {
     /// The group's id.
     pub group_id: &'a str,

@@ -12,7 +12,7 @@ use uuid::Uuid;
 
 /// A value that `Debug` does not show: a config value, which may be a password, or a SCRAM key.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "a wrapper")]
+#[allow(clippy::exhaustive_structs, reason = "a newtype")]
 pub struct Secret<T>(pub T);
 
 impl<T> fmt::Debug for Secret<T> {

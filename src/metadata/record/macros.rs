@@ -86,7 +86,7 @@ pub struct $name $(<$life>)? {
                 }
             }
 
-            #[allow(unused_mut, unused_variables, reason = "not every record has such fields")]
+            #[allow(unused_mut, unused_variables, reason = "unused in some record types")]
             impl<'a> Body<'a> for $name $(<$life>)? {
                 #[inline]
                 fn decode(reader: &mut Reader<'a>, version: i16) -> Result<Self, FieldError> {

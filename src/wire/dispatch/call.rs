@@ -222,7 +222,7 @@ impl Reply {
         Self(ReplyKind::Continue(Box::new(call.into())))
     }
 
-    #[allow(clippy::result_large_err, reason = "the reply is handed back, as it was passed")]
+    #[allow(clippy::result_large_err, reason = "the error returns `self` unchanged")]
     pub(super) fn into_next_call(self) -> Result<Call, Self> {
         if let ReplyKind::Continue(call) = self.0 { Ok(*call) } else { Err(self) }
     }

@@ -113,7 +113,7 @@ pub(in crate::wire) fn add_features<'a>(
 /// `leader` is called with a partition of an internal topic, and returns the id, host and port of
 /// its leader, or `COORDINATOR_NOT_AVAILABLE` if no leader is alive. If the topic does not exist,
 /// `leader` should start its creation.
-#[allow(clippy::needless_pass_by_value, reason = "as `Exchange::new` takes its request")]
+#[allow(clippy::needless_pass_by_value, reason = "consistent with `Exchange::new`")]
 pub fn find_coordinator<'a>(
     request: FindCoordinatorRequest,
     context: &Context<'_>,

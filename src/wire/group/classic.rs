@@ -29,7 +29,7 @@ const BATCHED_LEAVE_VERSION: i16 = 3;
 
 /// The client id and client host of a request, which `DescribeGroups` reports for each member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(clippy::exhaustive_structs, reason = "what a group shows of a client")]
+#[allow(clippy::exhaustive_structs, reason = "the client id and host of a member")]
 pub struct GroupClient<'a> {
     /// The `client.id` from the request header. Empty if null.
     pub id: &'a str,

@@ -298,7 +298,7 @@ impl PendingTxnCommit {
         result: Result<RefusedPartitions, OffsetsError>,
     ) -> TxnOffsetCommitResponse {
         // The coordinator maps the errors of its own writes, but never sees verification errors.
-        let result = result.map_err(|error| WriteFailure::Refused(error.code()).code());
+        let result = result.map_err(|error| WriteFailure::Rejected(error.code()).code());
         txn_commit_response(self.topics, self.version, |position| {
             partition_error(&result, position)
         })

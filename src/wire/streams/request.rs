@@ -35,7 +35,7 @@ pub enum StreamsRequest {
 /// `StreamsGroupHeartbeat`. [`StreamsHeartbeat`] explains the fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
-#[allow(missing_docs, reason = "each is a field of `StreamsHeartbeat`, owned")]
+#[allow(missing_docs, reason = "owned copies of the fields of `StreamsHeartbeat`")]
 pub struct HeartbeatRequest {
     pub group_id: String,
     pub member_id: String,
@@ -194,7 +194,7 @@ impl StreamsRequest {
 ///
 /// # Errors
 /// Same as [`wire::decode_request`](crate::wire::decode_request).
-#[allow(clippy::needless_pass_by_value, reason = "the header shares its bytes")]
+#[allow(clippy::needless_pass_by_value, reason = "the decoded header shares the buffer")]
 pub fn decode_request(request: Bytes) -> Result<(RequestHeader, StreamsRequest), WireError> {
     let Preamble { api_key, api_version: version, .. } = Preamble::read(&request)?;
     let api = StreamsApi::from_key(api_key).ok_or(WireError::UnsupportedApi { api_key })?;

@@ -21,7 +21,7 @@ pub(super) enum ChangeKind {
 
 /// The undo entry of a change.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Change {
+pub(super) struct UndoEntry {
     pub(super) key: Key,
     pub(super) kind: ChangeKind,
     pub(super) before: Slot,
@@ -30,12 +30,12 @@ pub(super) struct Change {
 impl UndoLog for OffsetStore {
     fn position(&self) -> u32 {
         // Memory runs out long before there are 2^32 changes.
-        self.undo_start.wrapping_add(u32::try_from(self.changes.len()).unwrap_or(u32::MAX))
+        self.undo_start.wrapping_add(u32::try_from(self.undo_log.len()).unwrap_or(u32::MAX))
     }
 
     fn commit_to(&mut self, position: u32) {
         for _ in 0..self.entries_before(position) {
-            let Some(Change { key, kind, before }) = self.changes.pop_front() else { return };
+            let Some(UndoEntry { key, kind, before }) = self.undo_log.pop_front() else { return };
             self.offset_metadata.release(before.metadata);
             match kind {
                 ChangeKind::Committed => {}
@@ -45,13 +45,13 @@ impl UndoLog for OffsetStore {
             }
             self.undo_start = self.undo_start.wrapping_add(1);
         }
-        heap::trim(&mut self.changes);
+        heap::trim(&mut self.undo_log);
     }
 
     fn roll_back_to(&mut self, position: u32) {
         let left = self.entries_before(position);
-        while self.changes.len() > left
-            && let Some(Change { key, kind, before }) = self.changes.pop_back()
+        while self.undo_log.len() > left
+            && let Some(UndoEntry { key, kind, before }) = self.undo_log.pop_back()
         {
             match kind {
                 ChangeKind::Committed | ChangeKind::Removed => self.restore_slot(key, before),
@@ -74,7 +74,7 @@ impl UndoLog for OffsetStore {
     }
 
     fn undo_bytes(&self) -> usize {
-        heap::queue::<Change>(self.changes.len())
+        heap::queue::<UndoEntry>(self.undo_log.len())
     }
 }
 
@@ -82,12 +82,12 @@ impl OffsetStore {
     /// Counts the undo entries before `position`: 0 if a replay has already committed beyond it.
     fn entries_before(&self, position: u32) -> usize {
         let entries = position.wrapping_sub(self.undo_start) as usize;
-        if entries <= self.changes.len() { entries } else { 0 }
+        if entries <= self.undo_log.len() { entries } else { 0 }
     }
 
     fn restore_slot(&mut self, key: Key, before: Slot) {
         let keeps_slot =
-            !before.is_vacant() || self.undo_index(&before, key, self.changes.len()).is_some();
+            !before.is_vacant() || self.undo_index(&before, key, self.undo_log.len()).is_some();
         let Some(group) = self.groups.get_mut(key.group) else { return };
         let entry = group.pages.entry(key.topic, key.partition, || 1, &mut self.bytes);
         let Some((current, _)) = entry else { return };
@@ -122,9 +122,9 @@ impl OffsetStore {
     /// Returns the index of the undo entry that wrote `slot`, if that index is less than `below`.
     fn undo_index(&self, slot: &Slot, key: Key, below: usize) -> Option<usize> {
         let index = slot.change.wrapping_sub(self.undo_start) as usize;
-        let change = self.changes.get(index).filter(|_| index < below)?;
+        let entry = self.undo_log.get(index).filter(|_| index < below)?;
         let is_same_slot =
-            change.key == key && matches!(change.kind, ChangeKind::Committed | ChangeKind::Removed);
+            entry.key == key && matches!(entry.kind, ChangeKind::Committed | ChangeKind::Removed);
         is_same_slot.then_some(index)
     }
 
@@ -134,9 +134,9 @@ impl OffsetStore {
         key: Key,
         mut slot: &'a Slot,
     ) -> Option<&'a Slot> {
-        let mut below = self.changes.len();
+        let mut below = self.undo_log.len();
         while let Some(index) = self.undo_index(slot, key, below) {
-            slot = &self.changes.get(index)?.before;
+            slot = &self.undo_log.get(index)?.before;
             below = index;
         }
         (!slot.is_vacant()).then_some(slot)

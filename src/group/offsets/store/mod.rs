@@ -17,7 +17,7 @@ use crate::group::runtime::{UndoLog, Usage};
 use crate::group_record::{GroupRecord, OffsetCommitKey, OffsetCommitValue, PartitionFields, Text};
 use crate::slab::{Named, Registry};
 use crate::time::Timestamp;
-use changes::{Change, ChangeKind};
+use changes::{ChangeKind, UndoEntry};
 
 /// A group, topic and partition, with the group id and topic name as interned keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -113,8 +113,8 @@ pub(in crate::group) struct OffsetStore {
     pub(super) pending_index: BTreeSet<(Key, i64)>,
     /// Groups by the time at which an expiration has to check them.
     due: BTreeSet<(i64, u32)>,
-    /// The undo log. `undo_start` is the position of its first entry; positions wrap around.
-    changes: VecDeque<Change>,
+    /// `undo_start` is the position of the first entry; positions wrap around.
+    undo_log: VecDeque<UndoEntry>,
     undo_start: u32,
     /// The number of offset records applied so far.
     sequence: u64,
@@ -137,7 +137,7 @@ impl OffsetStore {
             pending: BTreeMap::new(),
             pending_index: BTreeSet::new(),
             due: BTreeSet::new(),
-            changes: VecDeque::new(),
+            undo_log: VecDeque::new(),
             undo_start: 0,
             sequence: 0,
             offsets: 0,
@@ -166,7 +166,7 @@ impl OffsetStore {
 
     /// The spare capacity of the tables and the undo log, in bytes.
     pub(super) fn spare_bytes(&self) -> usize {
-        heap::spare(&self.changes)
+        heap::spare(&self.undo_log)
             + self.groups.spare_bytes()
             + self.topics.spare_bytes()
             + self.offset_metadata.spare_bytes()
@@ -320,7 +320,7 @@ impl OffsetStore {
         group.is_created = is_created;
         group.references += 1;
         let (key, kind) = (Key { group: index, ..Key::FIRST }, ChangeKind::Created(!is_created));
-        self.changes.push_back(Change { key, kind, before: Slot::vacant(key.partition) });
+        self.undo_log.push_back(UndoEntry { key, kind, before: Slot::vacant(key.partition) });
     }
 
     /// Resolves a key to its group id, topic name and partition.
@@ -387,7 +387,11 @@ impl OffsetStore {
         let Some(page) = pages.page_mut(topic, slot.partition) else { return Some(slot) };
         while let Some(current) = committed_in(page, slot.partition) {
             let key = Key { group, topic, partition: slot.partition };
-            self.changes.push_back(Change { key, kind: ChangeKind::Committed, before: *current });
+            self.undo_log.push_back(UndoEntry {
+                key,
+                kind: ChangeKind::Committed,
+                before: *current,
+            });
             *current = Slot { change, ..slot };
             (slot, change) = (slots.next()?, change.wrapping_add(1));
         }
@@ -418,7 +422,7 @@ impl OffsetStore {
         let Some((current, is_new_page)) = entry else { return };
         let kind = if slot.is_vacant() { ChangeKind::Removed } else { ChangeKind::Committed };
         let had_offset = !current.is_vacant();
-        self.changes.push_back(Change { key, kind, before: core::mem::replace(current, slot) });
+        self.undo_log.push_back(UndoEntry { key, kind, before: core::mem::replace(current, slot) });
         if is_new_page && let Some(topic) = self.topics.get_mut(key.topic) {
             topic.references += 1;
             topic.groups.insert(key.group);
@@ -521,7 +525,7 @@ impl OffsetStore {
         // The undo entry keeps the group and topic keys alive, even if nothing is pending any more.
         self.retain(key);
         let before = self.put_pending(producer_id, key, slot);
-        self.changes.push_back(Change { key, kind: ChangeKind::Pending(producer_id), before });
+        self.undo_log.push_back(UndoEntry { key, kind: ChangeKind::Pending(producer_id), before });
     }
 
     fn put_pending(&mut self, producer_id: i64, key: Key, slot: Slot) -> Slot {

@@ -58,7 +58,7 @@ fn change(journal: &mut TestJournal, name: &'static str, has_record: bool) {
 fn run(journal: &mut TestJournal, name: &'static str, has_record: bool) {
     change(journal, name, has_record);
     let operation = journal.finish(GroupWriteKind::Plain, Timestamp::from_millis(1));
-    journal.defer(operation, Timers::<()>::new().due(Monotonic::from_millis(5)), name);
+    journal.defer(operation, Timers::<()>::new().deadline(Monotonic::from_millis(5)), name);
 }
 
 fn completed(journal: &mut TestJournal) -> Vec<(&'static str, Result<(), WriteFailure>)> {
@@ -101,8 +101,8 @@ fn a_rejected_write_rolls_back_all_later_operations() {
     run(&mut journal, "d", true);
     let rollback = journal.appended(second.id(), Err(ErrorCode::MessageTooLarge)).unwrap();
     assert_eq!(rollback.undo, ["d", "c", "b"]);
-    let others = Err(WriteFailure::RefusedWithOthers);
-    let alone = Err(WriteFailure::Refused(ErrorCode::MessageTooLarge));
+    let others = Err(WriteFailure::RejectedWithOthers);
+    let alone = Err(WriteFailure::Rejected(ErrorCode::MessageTooLarge));
     assert_eq!(completed(&mut journal), [("b", alone), ("c", others), ("d", others)]);
     assert_eq!(journal.undo_entries().copied().collect::<Vec<_>>(), ["a"]);
     assert_eq!((journal.store.changes, journal.pending_bytes()), (1, pending_bytes));
@@ -147,7 +147,7 @@ fn a_large_operation_is_split_and_each_part_has_its_undo_entries() {
     let code = ErrorCode::NotEnoughReplicas;
     let rollback = journal.appended(third.id(), Err(code)).unwrap();
     assert_eq!((&*rollback.undo, rollback.is_oversized), (&["e", "d"][..], false));
-    assert_eq!(completed(&mut journal), [("e", Err(WriteFailure::Refused(code)))]);
+    assert_eq!(completed(&mut journal), [("e", Err(WriteFailure::Rejected(code)))]);
     assert_eq!(journal.store, Counter { changes: 3, committed: 3 });
 }
 

@@ -5,7 +5,7 @@
 //! loaded process.
 #![allow(
     clippy::indexing_slicing,
-    reason = "indexes of tasks, members and processes are made here"
+    reason = "this module creates the indexes of tasks, members and processes"
 )]
 
 use alloc::vec;
