@@ -32,45 +32,45 @@ Signals:
   Ctrl-C and SIGTERM stop the broker. Unless standard output is a terminal, it
   then prints its counters as `stats {json}`. SIGUSR1 prints them at any time.";
 
-/// A Kafka-compatible broker in one process. Records are in memory; with
-/// --data-dir they are in files too, and survive a restart or a kill.
+/// A Kafka-compatible broker in one process. Records are kept in memory; with
+/// --data-dir they are also stored in files, and survive a restart or a kill.
 #[derive(Clone, Debug, Parser)]
 #[command(name = NAME, bin_name = NAME, version, after_help = AFTER_HELP)]
 #[command(verbatim_doc_comment, next_line_help = true, args_override_self = true)]
 #[allow(clippy::struct_excessive_bools, reason = "each is a flag of the command line")]
 #[allow(clippy::doc_markdown, reason = "the doc comments are printed as plain text")]
 pub(crate) struct Args {
-    /// One of Kafka's broker configs, such as log.retention.hours=24; may be
-    /// repeated, and overrides an option of the same meaning. Those that have
-    /// no effect are named at the start
+    /// A Kafka broker config, such as log.retention.hours=24; may be
+    /// repeated, and overrides the equivalent option. Configs that have
+    /// no effect are logged at startup
     #[arg(long, verbatim_doc_comment, value_name = "KEY=VALUE", value_parser = static_config::parse)]
     pub(crate) config: Vec<(String, String)>,
 
-    /// Where to listen; port 0 picks a free one
+    /// Listen address; port 0 picks a free port
     #[arg(long, help_heading = NETWORK, value_name = "[HOST:]PORT")]
     #[arg(default_value = "127.0.0.1:9092", value_parser = listen_address)]
     pub(crate) listen: String,
-    /// Address that clients must connect to, as behind a port mapping
+    /// Address advertised to clients, for example behind a port mapping
     /// [default: the local address of each connection]
     #[arg(long, alias = "advertise", help_heading = NETWORK, verbatim_doc_comment)]
     #[arg(value_name = "HOST:PORT", value_parser = endpoint)]
     pub(crate) advertised: Option<Endpoint>,
-    /// Most connections at once, within `ulimit -n`
+    /// Maximum number of connections, capped by `ulimit -n`
     #[arg(long, help_heading = NETWORK, value_name = "N", default_value_t = 10_000)]
     pub(crate) connections: usize,
 
     #[command(flatten)]
     pub(crate) cluster: ClusterArgs,
 
-    /// Create this topic at the start; may be repeated
+    /// Create this topic at startup; may be repeated
     #[arg(long = "topic", help_heading = TOPICS, value_name = "NAME[:PARTITIONS]")]
     #[arg(value_parser = topic, allow_hyphen_values = true)]
     pub(crate) topics: Vec<(String, Option<i32>)>,
-    /// Create topics that clients ask for
+    /// Create unknown topics that clients request
     #[arg(long, help_heading = TOPICS, value_name = "on|off", default_value = "on")]
     #[arg(action = ArgAction::Set, value_parser = on_or_off)]
     pub(crate) auto_create: bool,
-    /// Partitions of a topic that is created without a count
+    /// Default partition count of new topics
     #[arg(long, help_heading = TOPICS, value_name = "N", default_value_t = 1)]
     #[arg(value_parser = partitions)]
     pub(crate) partitions: i32,
@@ -78,17 +78,17 @@ pub(crate) struct Args {
     /// Keep topics, records, groups and transactions in this directory
     #[arg(long, help_heading = STORAGE, value_name = "DIR", allow_hyphen_values = true)]
     pub(crate) data_dir: Option<PathBuf>,
-    /// Memory for records; new ones are refused when it is full
+    /// Memory limit for records; appends are rejected when it is reached
     /// [default: half of the machine's memory]
     #[arg(long, help_heading = STORAGE, verbatim_doc_comment)]
     #[arg(value_name = "SIZE", value_parser = size::<usize>)]
     pub(crate) memory_bytes: Option<usize>,
-    /// Bytes to keep of each partition; the oldest records are deleted.
+    /// Bytes to retain per partition; the oldest records are deleted.
     /// Topics can override it with `retention.bytes` [default: no limit]
     #[arg(long, help_heading = STORAGE, verbatim_doc_comment)]
     #[arg(value_name = "SIZE", value_parser = size::<usize>)]
     pub(crate) retention_bytes: Option<usize>,
-    /// Segment size; each has a producer snapshot
+    /// Segment size; each segment has a producer snapshot
     #[arg(long, help_heading = STORAGE, value_name = "SIZE", default_value = "1M")]
     #[arg(value_parser = size::<u64>)]
     pub(crate) segment_bytes: u64,
@@ -101,7 +101,7 @@ pub(crate) struct Args {
     #[arg(default_value_t = 15_000, value_parser = value_parser!(i32).range(0..))]
     pub(crate) compaction_check_ms: i32,
 
-    /// Most fetch sessions in the cache
+    /// Maximum number of cached fetch sessions
     #[arg(long, help_heading = CONSUMERS, value_name = "N", default_value_t = 1_000)]
     pub(crate) sessions: u32,
     /// How long an empty classic group waits for more members
@@ -123,7 +123,7 @@ pub(crate) struct Args {
     /// Print the counters once a second as `stats {json}`
     #[arg(long, help_heading = OUTPUT)]
     pub(crate) stats_json: bool,
-    /// Serve metrics for Prometheus there, at /metrics
+    /// Serve Prometheus metrics on this address, at /metrics
     #[arg(long, help_heading = OUTPUT, value_name = "[HOST:]PORT", value_parser = listen_address)]
     pub(crate) metrics: Option<String>,
 
@@ -133,7 +133,7 @@ pub(crate) struct Args {
     /// Fail one fetch of each client with FETCH_SESSION_ID_NOT_FOUND
     #[arg(long, help_heading = TESTING)]
     pub(crate) answer_70_once: bool,
-    /// Share of Produce responses to drop, from 0 to 1: the records are
+    /// Fraction of Produce responses to drop, from 0 to 1: the records are
     /// stored, and the connection is closed
     #[arg(long, help_heading = TESTING, verbatim_doc_comment, value_name = "SHARE")]
     #[arg(default_value = "0", value_parser = Probability::parse)]
@@ -141,7 +141,7 @@ pub(crate) struct Args {
     /// Seed that picks the responses to drop
     #[arg(long, help_heading = TESTING, value_name = "N", default_value_t = 0)]
     pub(crate) seed: u64,
-    /// Let calls that store or delete a topology description hang, before
+    /// Make calls that store or delete a topology description hang, before
     /// or after they take effect
     #[arg(long, help_heading = TESTING, verbatim_doc_comment, value_name = "WHEN")]
     pub(crate) stall_plugin: Option<Stall>,
@@ -163,7 +163,7 @@ pub(crate) struct ClusterArgs {
     #[arg(long, help_heading = CLUSTER, value_name = "ID", requires = "controllers")]
     #[arg(value_parser = cluster_id)]
     pub(crate) cluster_id: Option<String>,
-    /// This broker's id, which no other broker or controller has
+    /// This broker's node id, unique among brokers and controllers
     #[arg(long, help_heading = CLUSTER, value_name = "N", requires = "controllers")]
     #[arg(value_parser = value_parser!(i32).range(0..))]
     pub(crate) id: Option<i32>,
@@ -171,7 +171,7 @@ pub(crate) struct ClusterArgs {
     #[arg(long, help_heading = CLUSTER, value_name = "RACK", requires = "controllers")]
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     pub(crate) rack: Option<String>,
-    /// Name of the listener of clients and all brokers
+    /// Listener name for clients and other brokers
     #[arg(long, help_heading = CLUSTER, value_name = "NAME", requires = "controllers")]
     #[arg(default_value = "PLAINTEXT", value_parser = listener_name)]
     pub(crate) listener: String,
@@ -182,7 +182,7 @@ pub(crate) struct ClusterArgs {
     /// Join although the cluster has ACLs, which this broker does not enforce
     #[arg(long, help_heading = CLUSTER, requires = "controllers")]
     pub(crate) ignore_acls: bool,
-    /// Claim a feature that the broker lacks
+    /// Claim support for a missing feature
     #[arg(long = "ignore-feature", help_heading = CLUSTER, value_name = "NAME")]
     #[arg(requires = "controllers", value_parser = PossibleValuesParser::new(MISSING_FEATURES))]
     pub(crate) ignored_features: Vec<String>,

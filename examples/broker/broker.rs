@@ -14,7 +14,7 @@ use crate::net::Network;
 use crate::net::server::Server;
 use crate::partition::Replicas;
 use crate::producer_ids::ProducerIds;
-use crate::random::HostRandom;
+use crate::random::SystemRandom;
 use crate::scheduler::Scheduler;
 use crate::stats::{StateStats, Stats};
 use crate::storage::Store;
@@ -47,7 +47,7 @@ pub(crate) struct Broker {
 impl Broker {
     pub(crate) fn new(args: Args) -> Result<Self, Box<dyn Error + Send + Sync>> {
         let (mut random, clock, limits) =
-            (HostRandom::new(), SystemClock::new(), Limits::of(&args));
+            (SystemRandom::new(), SystemClock::new(), Limits::of(&args));
         let (stats, (tasks, spawner)) = (Arc::<Stats>::default(), Tasks::new());
         let store = args.data_dir.as_deref().map(Store::open).transpose()?.map(Arc::new);
         let (stored, node) = StoredMetadata::open(&args, store.as_ref())?;

@@ -69,28 +69,44 @@ fn render(broker: &Broker) -> String {
     let replication = broker.replicas.stats();
     add("partitions", &replication.partitions, "Replicas on this broker.");
     add("leader_partitions", &leaders, "Partitions that this broker leads.");
-    add("under_replicated_partitions", &under_replicated, "Those whose ISR lacks a replica.");
-    add("under_min_isr_partitions", &under_min_isr, "Those whose ISR is below its minimum.");
-    add("isr_expands_total", &replication.isr_expands, "Changes that added to an ISR.");
-    add("isr_shrinks_total", &replication.isr_shrinks, "Changes that removed from an ISR.");
-    add("isr_failed_updates_total", &replication.failed_isr_updates, "Changes that were refused.");
+    add(
+        "under_replicated_partitions",
+        &under_replicated,
+        "Leader partitions with a replica outside the ISR.",
+    );
+    add("under_min_isr_partitions", &under_min_isr, "Leader partitions below min.insync.replicas.");
+    add("isr_expands_total", &replication.isr_expands, "ISR expansions.");
+    add("isr_shrinks_total", &replication.isr_shrinks, "ISR shrinks.");
+    add("isr_failed_updates_total", &replication.failed_isr_updates, "Failed ISR updates.");
     add("delayed_operations", &replication.delayed_operations, "Writes that await replication.");
     let (ids, open) = broker.coordinators.transaction_counts();
     add("transactional_ids", &ids, "Transactional ids that this broker coordinates.");
-    add("open_transactions", &open, "Their transactions that are not complete.");
+    add("open_transactions", &open, "Open transactions that this broker coordinates.");
     add("groups", &state_stats.groups.groups, "Groups that this broker coordinates.");
-    add("group_members", &state_stats.groups.members, "Members of those groups.");
-    add("group_offsets", &state_stats.groups.offsets, "Committed offsets of those groups.");
+    add("group_members", &state_stats.groups.members, "Members of the coordinated groups.");
+    add(
+        "group_offsets",
+        &state_stats.groups.offsets,
+        "Committed offsets of the coordinated groups.",
+    );
     add("fetch_sessions", &state_stats.sessions, "Fetch sessions in the cache.");
-    add("fetch_session_partitions", &state_stats.partitions, "Partitions of those sessions.");
+    add(
+        "fetch_session_partitions",
+        &state_stats.partitions,
+        "Partitions in cached fetch sessions.",
+    );
     add(
         "fetch_session_evictions_total",
         &state_stats.evictions,
         "Fetch sessions that were evicted.",
     );
-    add("records_appended_total", &stats.records_appended.value(), "Records from producers.");
+    add(
+        "records_appended_total",
+        &stats.records_appended.value(),
+        "Records appended by producers.",
+    );
     let records = &broker.logs.clients.records;
-    add("memory_free_bytes", &records.available(), "What is left of --memory-bytes.");
+    add("memory_free_bytes", &records.available(), "Unused bytes of --memory-bytes.");
     add("metadata_lag", &broker.source.lag(), "Committed metadata records not applied yet.");
     body
 }

@@ -8,12 +8,12 @@ use std::num::NonZeroU32;
 /// Generates keyed hashes of a counter. The standard library takes the key from the operating
 /// system.
 #[derive(Debug)]
-pub(crate) struct HostRandom {
+pub(crate) struct SystemRandom {
     key: RandomState,
     counter: u64,
 }
 
-impl HostRandom {
+impl SystemRandom {
     pub(crate) fn new() -> Self {
         Self { key: RandomState::new(), counter: 0 }
     }
@@ -32,7 +32,7 @@ impl HostRandom {
     }
 }
 
-impl Random for HostRandom {
+impl Random for SystemRandom {
     fn below(&mut self, bound: NonZeroU32) -> u32 {
         // The bias is below one in 2^32, too small to matter here.
         let below = self.next_u64() % u64::from(bound.get());

@@ -7,46 +7,45 @@ use lexopt::prelude::*;
 use std::path::PathBuf;
 
 pub(crate) const USAGE: &str = "\
-A KRaft node: a voter or an observer of a metadata quorum, by itself or beside Kafka's own controllers.
+A KRaft node: a voter or an observer of a metadata quorum, on its own or together with Kafka's controllers.
 
-  --id N                        the node's id
-  --data-dir DIR                where its log is; formatted at the first start
-  --listen HOST:PORT            where to listen (127.0.0.1:9093; port 0 takes a free one)
-  --advertised HOST:PORT        where others reach it (where it listens)
-  --listener NAME               the name of its listener (CONTROLLER)
-  --cluster-id ID               the cluster's id: letters, digits, - _ and .; needed at the first start
+  --id N                        the node id
+  --data-dir DIR                the log directory; formatted at the first start
+  --listen HOST:PORT            the address to listen on; port 0 picks a free port (default: 127.0.0.1:9093)
+  --advertised HOST:PORT        the address advertised to other nodes (default: the listen address)
+  --listener NAME               the listener name (default: CONTROLLER)
+  --cluster-id ID               the cluster id: letters, digits, - _ and .; required at the first start
   --bootstrap-servers HOST:PORT,...
-                                the bootstrap servers (the voters that its log knows)
+                                the bootstrap servers (default: the voters in the log)
+  --voters ID@HOST:PORT,...     static voters (controller.quorum.voters); required at every start of a static quorum
+  --auto-join                   add this node to the voters; to remove it, restart it without this option and run
+                                kafka-metadata-quorum.sh remove-controller
+  --snapshot-records N          the number of records between snapshots; 0 disables snapshots, which is required in a
+                                quorum with Kafka's controllers, whose metadata this node cannot interpret (default: 0)
+  --election-timeout MS         controller.quorum.election.timeout.ms (default: 1000)
+  --fetch-timeout MS            controller.quorum.fetch.timeout.ms (default: 2000)
+  --connections N               the maximum number of connections (default: 1000)
 
-and at the first start at most one of these, which later ones pass over; with none it is an observer, which needs
---bootstrap-servers, until it is added to the voters:
+At most one of the next two options sets the initial voters at the first start; later starts ignore them. Without them
+or --voters, the node is an observer until it is added to the voters, and needs --bootstrap-servers.
 
-  --standalone                  it is the first and only voter
+  --standalone                  this node is the only initial voter
   --initial-controllers ID@HOST:PORT:DIRECTORY,...
-                                the first voters, as kafka-storage format takes them
+                                the initial voters, in the syntax of kafka-storage format
 
-  --voters ID@HOST:PORT,...     static voters (controller.quorum.voters), at each start
-  --auto-join                   add itself to the voters; kafka-metadata-quorum.sh remove-controller takes it out again,
-                                once it was started without this
-  --snapshot-records N          records of the log after which a snapshot is made; 0: never, as it has to be beside
-                                Kafka's own controllers, whose metadata the node does not understand (0)
-  --election-timeout MS         controller.quorum.election.timeout.ms (1000)
-  --fetch-timeout MS            controller.quorum.fetch.timeout.ms (2000)
-  --connections N               connections served at once (1000)
+An error of a peer is printed once. A node exits when its disk fails, and does not start if its files have more damage
+than a crash can cause. In that case empty its directory, remove it from the voters and let it rejoin.
 
-What is wrong with a peer is printed once. A node ends when its disk fails, and does not start on files that have lost
-more than a crash takes: then empty its directory, remove it from the voters and let it join anew.
-
-Ctrl-C or SIGTERM ends it, once a leader has handed over; SIGUSR1 prints its state as `state {json}`.
+Ctrl-C or SIGTERM shuts the node down; a leader resigns first. SIGUSR1 prints the node's state as `state {json}`.
 
 Instead of running a node:
 
-  --status HOST:PORT,...        ask these nodes for the quorum, print it and exit
-  --load HOST:PORT,...          append numbered records through the leader of these nodes, and check that every one that
-                                was acknowledged is on each of them, once and in order
-  --records N                   how many (10000)
+  --status HOST:PORT,...        describe the quorum through these nodes, then exit
+  --load HOST:PORT,...          append numbered records through the leader of these nodes, and check that each node has
+                                every acknowledged record, once and in order
+  --records N                   the number of records for --load (default: 10000)
   --self-test                   run quorums of child processes, kill and restart them, add and remove voters, then exit
-  --help                        print this";
+  --help                        print this help";
 
 /// The parsed command line.
 #[derive(Clone, Debug)]

@@ -9,7 +9,7 @@ use crate::api_error::ApiError;
 use crate::coordinator::Coordinators;
 use crate::internal::is_internal;
 use crate::net::server::Peer;
-use crate::partition::{AppendResult, Commit, Partition, Replicas};
+use crate::partition::{AppendResult, Partition, Replicas, ReplicationWait};
 use crate::records::Codec;
 use crate::stats::{Client, Stats};
 use crate::storage::Priority;
@@ -52,7 +52,7 @@ pub(super) struct ProduceHandler<'a> {
 pub(super) struct DelayedProduce {
     response: ProduceResponse,
     /// The writes that await replication, each with its position in the response.
-    commits: Vec<(Position, Commit)>,
+    commits: Vec<(Position, ReplicationWait)>,
 }
 
 /// The indexes of a topic and of its partition in the response.

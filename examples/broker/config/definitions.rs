@@ -25,50 +25,48 @@ const LONG_MAX: &str = "9223372036854775807";
 pub(crate) const DEFINITIONS: &[Definition] = &[
     with_synonym("cleanup.policy", ListOf(&["compact", "delete"]), "delete", "log.cleanup.policy")
         .documentation(
-            "Whether old records are deleted, or of each key the last one is kept, or both.",
+            "Whether old segments are deleted, compacted to the latest record per key, or both.",
         ),
     with_synonym("compression.gzip.level", GzipLevel, "-1", "compression.gzip.level")
-        .documentation("How hard gzip tries. This broker has one level."),
+        .documentation("The gzip compression level. This broker uses a fixed level."),
     with_synonym("compression.lz4.level", Int(1, 17), "9", "compression.lz4.level")
-        .documentation("How hard LZ4 tries. This broker has one level."),
+        .documentation("The LZ4 compression level. This broker uses a fixed level."),
     with_synonym("compression.type", OneOf(COMPRESSIONS), "producer", "compression.type")
-        .documentation("How records are compressed; producer leaves them as they come."),
+        .documentation("The compression codec of the log; 'producer' keeps the producer's codec."),
     with_synonym("compression.zstd.level", Int(-131_072, 22), "3", "compression.zstd.level")
-        .documentation("How hard Zstandard tries. This broker has one level."),
+        .documentation("The Zstandard compression level. This broker uses a fixed level."),
     with_synonym("delete.retention.ms", Long(0), DAY, "log.cleaner.delete.retention.ms")
-        .documentation("How long compaction keeps a key without a value."),
+        .documentation("How long compaction retains tombstones."),
     new("errors.deadletterqueue.group.enable", Boolean, "false")
-        .documentation("Whether share groups may put records here that they cannot deliver."),
+        .documentation("Whether share groups may use this topic as a dead-letter queue."),
     with_synonym("file.delete.delay.ms", Long(0), "60000", "log.segment.delete.delay.ms")
-        .documentation("How long files stay whose records are deleted. Here they go at once."),
+        .documentation("The delay before a segment's files are deleted. This broker has no delay."),
     with_synonym("flush.messages", Long(1), LONG_MAX, "log.flush.interval.messages")
-        .documentation("After how many records the disk is forced to write. Here it never is."),
+        .documentation("The number of records between fsyncs. This broker ignores it."),
     with_synonym("flush.ms", Long(0), LONG_MAX, "log.flush.interval.ms")
         .with_default_synonym(None)
-        .documentation("After what time the disk is forced to write. Here it never is."),
+        .documentation("The time between fsyncs. This broker ignores it."),
     new("follower.replication.throttled.replicas", Replicas, "")
-        .documentation("The followers that replicate slowly. One broker has none."),
+        .documentation("The replicas to throttle on the follower side. This broker ignores it."),
     with_synonym("index.interval.bytes", Int(0, INT_MAX), "4096", "log.index.interval.bytes")
-        .documentation(
-            "How many bytes an entry of the offset index covers. Here it covers a batch.",
-        ),
+        .documentation("The bytes between offset index entries. This broker indexes every batch."),
     new("leader.replication.throttled.replicas", Replicas, "")
-        .documentation("The leaders that replicate slowly. One broker has no followers."),
+        .documentation("The replicas to throttle on the leader side. This broker ignores it."),
     with_synonym("local.retention.bytes", Long(-2), "-2", "log.local.retention.bytes")
-        .documentation("The bytes that stay here of a topic in tiered storage."),
+        .documentation("With tiered storage, the bytes of each partition to retain locally."),
     with_synonym("local.retention.ms", Long(-2), "-2", "log.local.retention.ms")
-        .documentation("The time for which records of a topic in tiered storage stay here."),
+        .documentation("With tiered storage, how long records are retained locally."),
     with_synonym("max.compaction.lag.ms", Long(1), LONG_MAX, "log.cleaner.max.compaction.lag.ms")
-        .documentation("The age at which records are compacted however few there are."),
+        .documentation("The age at which records are compacted regardless of the dirty ratio."),
     with_synonym(
         "max.decompressed.message.bytes",
         Int(1, 2_147_483_639),
         "2147483639",
         "max.decompressed.message.bytes",
     )
-    .documentation("The most bytes of a record once it is not compressed any more."),
+    .documentation("The maximum size of a record after decompression."),
     with_synonym("max.message.bytes", Int(0, INT_MAX), "1048588", "message.max.bytes")
-        .documentation("The most bytes of a record batch, as it is stored."),
+        .documentation("The maximum size of a record batch, after compression."),
     with_synonym(
         "message.timestamp.after.max.ms",
         Long(0),
@@ -89,49 +87,50 @@ pub(crate) const DEFINITIONS: &[Definition] = &[
         "CreateTime",
         "log.message.timestamp.type",
     )
-    .documentation("Whether records have the producer's time or that of their arrival."),
+    .documentation("Whether a record's timestamp is its create time or the log append time."),
     with_synonym("min.cleanable.dirty.ratio", Ratio, "0.5", "log.cleaner.min.cleanable.ratio")
-        .documentation("The share of a log that must be new for it to be compacted."),
+        .documentation("The minimum uncompacted fraction of a log at which it is compacted."),
     with_synonym("min.compaction.lag.ms", Long(0), "0", "log.cleaner.min.compaction.lag.ms")
-        .documentation("The age that records reach before they are compacted."),
+        .documentation("The minimum age of a record before it is compacted."),
     with_synonym("min.insync.replicas", Int(1, INT_MAX), "1", "min.insync.replicas")
-        .documentation("How many replicas must have a record, but no more than there are."),
+        .documentation("The minimum ISR size for acks=all, capped at the replication factor."),
     with_synonym("preallocate", Boolean, "false", "log.preallocate")
-        .documentation("Whether files have their full size from the start. Here they grow."),
+        .documentation("Whether segment files are preallocated. This broker ignores it."),
     with_synonym("remote.copy.lag.bytes", Long(-1), "-1", "log.remote.copy.lag.bytes")
-        .documentation("How many bytes are newer than what tiered storage gets."),
+        .documentation(
+            "The bytes that must follow a segment before it is copied to tiered storage.",
+        ),
     with_synonym("remote.copy.lag.ms", Long(-1), "0", "log.remote.copy.lag.ms")
-        .documentation("How old records are that tiered storage gets."),
+        .documentation("The age at which a segment is copied to tiered storage."),
     new("remote.log.copy.disable", Boolean, "false")
-        .documentation("Whether tiered storage gets no more records."),
+        .documentation("Whether copying segments to tiered storage is disabled."),
     new("remote.log.delete.on.disable", Boolean, "false")
-        .documentation("Whether records in tiered storage are deleted when the topic leaves it."),
-    new("remote.storage.enable", Boolean, "false")
-        .documentation("Whether the topic is in tiered storage, which this broker does not have."),
+        .documentation("Whether remote segments are deleted when tiered storage is disabled."),
+    new("remote.storage.enable", Boolean, "false").documentation(
+        "Whether the topic uses tiered storage, which this broker does not support.",
+    ),
     with_synonym("retention.bytes", Long(i64::MIN), "-1", "log.retention.bytes")
-        .documentation("The bytes to keep of each partition; -1 keeps all."),
+        .documentation("The bytes to retain per partition; -1 means no limit."),
     with_synonym("retention.ms", Long(-1), WEEK, "log.retention.ms")
         .with_default_synonym(Some(("log.retention.hours", "168")))
-        .documentation("The age at which records are deleted; -1 keeps them for ever."),
+        .documentation("The age at which records are deleted; -1 means no limit."),
     with_synonym("segment.bytes", Int(1 << 20, INT_MAX), "1073741824", "log.segment.bytes")
-        .documentation(
-            "The bytes of a segment, the unit in which records are deleted and compacted.",
-        ),
+        .documentation("The size of a log segment, the unit of retention and compaction."),
     with_synonym("segment.index.bytes", Int(4, INT_MAX), "10485760", "log.index.size.max.bytes")
-        .documentation("The most bytes of a segment's offset index. Here it is in memory."),
+        .documentation("The maximum size of an offset index. This broker keeps indexes in memory."),
     with_synonym("segment.jitter.ms", Long(0), "0", "log.roll.jitter.ms")
         .with_default_synonym(None)
-        .documentation("By how much the time of a segment varies. Here it does not."),
+        .documentation("The maximum jitter subtracted from segment.ms. This broker ignores it."),
     with_synonym("segment.ms", Long(1), WEEK, "log.roll.ms")
         .with_default_synonym(None)
-        .documentation("The time that the records of a segment span at most."),
+        .documentation("The maximum time span of a segment, after which a new segment is rolled."),
     with_synonym(
         "unclean.leader.election.enable",
         Boolean,
         "false",
         "unclean.leader.election.enable",
     )
-    .documentation("Whether a replica that lacks records may lead. One broker has none."),
+    .documentation("Whether a replica outside the ISR may be elected leader, risking data loss."),
 ];
 
 const COMPRESSIONS: &[&str] = &["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"];

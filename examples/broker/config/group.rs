@@ -44,7 +44,7 @@ pub(crate) const DEFINITIONS: &[Definition] = &[
         "consumer.assignment.interval.ms",
         Bounded(0, 15_000),
         "1000",
-        "The least time between two assignments of a consumer group."
+        "The minimum time between two assignments of a consumer group."
     ),
     inherited!(
         "consumer.heartbeat.interval.ms",
@@ -73,7 +73,7 @@ pub(crate) const DEFINITIONS: &[Definition] = &[
         "streams.assignment.interval.ms",
         Bounded(0, 15_000),
         "1000",
-        "The least time between two assignments of a streams group."
+        "The minimum time between two assignments of a streams group."
     ),
     with_synonym("streams.assignor.name", OneOf(&["sticky"]), "sticky", "group.streams.assignors")
         .documentation("The assignor of a streams group's tasks."),

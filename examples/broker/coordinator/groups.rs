@@ -5,7 +5,7 @@ use super::plugin::Plugin;
 use super::regexes;
 use super::runtime::{Coordinator, CoordinatorContext};
 use crate::config::{group, overrides_in};
-use crate::random::HostRandom;
+use crate::random::SystemRandom;
 use crate::storage::Priority;
 use kafka_coordination::broker::GroupShard;
 use kafka_coordination::group::{GroupConfig, GroupEnv, GroupOutput, GroupStats};
@@ -34,7 +34,7 @@ pub(super) struct Groups {
     shard: GroupShard,
     /// The latest metadata image that the shard has received.
     image: ClusterImage,
-    random: HostRandom,
+    random: SystemRandom,
     clock: SystemClock,
 }
 
@@ -80,7 +80,7 @@ impl Coordinator for Groups {
         partitions: u32,
         epoch: i32,
     ) -> Self {
-        let mut random = HostRandom::new();
+        let mut random = SystemRandom::new();
         let config = shared.config.clone().with_hash_seed(random.next_u64());
         let config = config.with_bytes_max(bytes_per_coordinator(shared.bytes_max, partitions));
         let topology = shared.topology.clone().with_hash_seed(random.next_u64());

@@ -25,7 +25,7 @@ mod transactions;
 
 use crate::args::Args;
 use crate::memory::Limits;
-use crate::partition::Commit;
+use crate::partition::ReplicationWait;
 use crate::peers::TransactionChannels;
 use crate::producer_ids::ProducerIds;
 use crate::storage::{Priority, Store};
@@ -247,7 +247,7 @@ enum StartedCall {
 enum PendingReply {
     Ready(Reply),
     Shard(Receiver<Reply>),
-    Marker(Commit),
+    Marker(ReplicationWait),
 }
 
 impl PendingReply {

@@ -4,7 +4,7 @@ use super::configs::bytes_per_coordinator;
 use super::markers::MarkerRouter;
 use super::runtime::{Coordinator, CoordinatorContext};
 use crate::producer_ids::ProducerIds;
-use crate::random::HostRandom;
+use crate::random::SystemRandom;
 use kafka_coordination::broker::TransactionShard;
 use kafka_coordination::metadata::{ClusterImage, CoordinatorType};
 use kafka_coordination::transaction::{
@@ -60,7 +60,7 @@ impl Coordinator for Transactions {
         partitions: u32,
         epoch: i32,
     ) -> Self {
-        let config = shared.config.clone().with_hash_seed(HostRandom::new().next_u64());
+        let config = shared.config.clone().with_hash_seed(SystemRandom::new().next_u64());
         let config = config.with_bytes_max(bytes_per_coordinator(shared.bytes_max, partitions));
         Self {
             shard: TransactionShard::new(config, epoch),

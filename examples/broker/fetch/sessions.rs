@@ -1,7 +1,7 @@
 //! The fetch session cache, and the fetches that wait for a change.
 
 use super::purgatory::FetchPurgatory;
-use crate::random::HostRandom;
+use crate::random::SystemRandom;
 use crate::sync::lock;
 use kafka_coordination::broker::PartitionChange;
 use kafka_coordination::fetch::{
@@ -16,7 +16,7 @@ pub(crate) struct Sessions {
     /// Locked for one call at a time, never while the broker reads or waits.
     pub(super) cache: Mutex<FetchCache>,
     /// Generates session ids. Locked only while the cache is locked.
-    pub(super) random: Mutex<HostRandom>,
+    pub(super) random: Mutex<SystemRandom>,
     pub(super) purgatory: FetchPurgatory,
     /// Hashes a client's IP address and `client.id` to the principal that owns the client's
     /// sessions.
@@ -25,7 +25,7 @@ pub(crate) struct Sessions {
 
 impl Sessions {
     pub(crate) fn new(max_sessions: u32, max_bytes: usize) -> Result<Self, ConfigError> {
-        let mut random = HostRandom::new();
+        let mut random = SystemRandom::new();
         // One lock guards the cache, so one shard is enough. A principal gets at most half of the
         // session slots, in case its client leaks sessions.
         let config = CacheConfig::default()

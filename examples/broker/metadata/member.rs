@@ -13,7 +13,7 @@
 use super::membership_error::{MembershipError, check_acls, check_cluster, check_disk};
 use super::{Quorum, observer, requests};
 use crate::args::Endpoint;
-use crate::random::HostRandom;
+use crate::random::SystemRandom;
 use crate::storage::disk;
 use crate::sync::lock;
 use kafka_coordination::lifecycle::{
@@ -118,7 +118,7 @@ pub(crate) async fn run(
 
 fn lifecycle_config(quorum: &Quorum, advertised: &Endpoint) -> LifecycleConfig {
     let (node, Endpoint { host, port }) = (quorum.node(), advertised);
-    let mut registration = Registration::new(node.id, &node.cluster_id, &mut HostRandom::new());
+    let mut registration = Registration::new(node.id, &node.cluster_id, &mut SystemRandom::new());
     let listener =
         AdvertisedListener::new(&node.listener, host, *port, SecurityProtocol::Plaintext);
     registration.listeners.push(listener);

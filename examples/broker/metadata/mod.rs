@@ -19,7 +19,7 @@ use crate::args::{Args, ClusterArgs};
 use crate::config::static_config::StaticConfig;
 use crate::peers::{Controller, Replicator};
 use crate::producer_ids::ProducerIds;
-use crate::random::HostRandom;
+use crate::random::SystemRandom;
 use crate::storage::{Identity, Store};
 use crate::topics::{MetadataCache, Node};
 pub(crate) use journal::Journal;
@@ -73,7 +73,7 @@ impl StoredMetadata {
     /// Reads the metadata, and with it the broker's identity.
     pub(crate) fn open(args: &Args, store: Option<&Arc<Store>>) -> io::Result<(Self, Node)> {
         let ClusterArgs { id, cluster_id, listener, ignored_features, .. } = &args.cluster;
-        let mut random = HostRandom::new();
+        let mut random = SystemRandom::new();
         let (Some(id), Some(cluster_id), Some(root)) = (*id, cluster_id, &args.data_dir) else {
             let new_id = format!("{:032x}", random.next_u128());
             let journal = Journal::open(store, &new_id)?;

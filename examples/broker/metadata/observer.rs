@@ -8,7 +8,7 @@ use super::membership_error::MembershipError;
 use super::{ClusterArgs, Quorum};
 use crate::console::RateLimitedWarning;
 use crate::peers::{QuorumConnection, QuorumState};
-use crate::random::HostRandom;
+use crate::random::SystemRandom;
 use crate::sync::lock;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::log::{ControlLog, LogIndex, SnapshotReader, encode_log_batch};
@@ -29,7 +29,7 @@ struct Observer<'a> {
     quorum: &'a Quorum,
     replica: Replica,
     connection: QuorumConnection,
-    random: HostRandom,
+    random: SystemRandom,
     state: QuorumState,
     /// The batches that are not committed yet.
     log: Vec<LogBatch>,
@@ -40,7 +40,7 @@ struct Observer<'a> {
 
 /// Follows the metadata log until a fatal error.
 pub(super) async fn run(quorum: &Quorum) -> Result<Infallible, MembershipError> {
-    let mut random = HostRandom::new();
+    let mut random = SystemRandom::new();
     let config = config(&quorum.args, &quorum.node().cluster_id, &mut random);
     let control = ControlLog::new(VoterSet::empty());
     let storage = Storage { election: None, log: LogIndex::new(), control };
@@ -65,7 +65,7 @@ pub(super) async fn run(quorum: &Quorum) -> Result<Infallible, MembershipError> 
     }
 }
 
-fn config(args: &ClusterArgs, cluster_id: &str, random: &mut HostRandom) -> ReplicaConfig {
+fn config(args: &ClusterArgs, cluster_id: &str, random: &mut SystemRandom) -> ReplicaConfig {
     // Without a replica id, this broker cannot be mistaken for a voter with the same id.
     let quorum = QuorumConfig {
         local_id: None,

@@ -17,7 +17,7 @@ mod follower;
 mod replicas;
 mod retention;
 
-pub(crate) use replicas::{Commit, Replicas};
+pub(crate) use replicas::{Replicas, ReplicationWait};
 
 use crate::log::{Log, Slice, Store};
 use crate::storage::Priority;
@@ -58,7 +58,7 @@ pub(crate) struct Partition {
 pub(crate) struct AppendResult {
     pub(crate) appended: Appended,
     pub(crate) log_start_offset: i64,
-    pub(crate) commit: Commit,
+    pub(crate) commit: ReplicationWait,
 }
 
 impl Partition {
@@ -134,7 +134,10 @@ impl Partition {
     }
 
     /// Appends a transaction marker to a partition that does not host a coordinator.
-    pub(crate) fn append_marker(&self, marker: &TransactionMarker) -> Result<Commit, ErrorCode> {
+    pub(crate) fn append_marker(
+        &self,
+        marker: &TransactionMarker,
+    ) -> Result<ReplicationWait, ErrorCode> {
         let timeout_ms = Some(MARKER_TIMEOUT_MS);
         let written = self.write(timeout_ms, |it, now, store| it.append_marker(marker, now, store));
         written.map(|written| written.commit).map_err(|error| error.code())

@@ -50,9 +50,9 @@ type Outcome = (ErrorCode, i64);
 /// A handle to wait until an append or a `DeleteRecords` is replicated. It may be complete already.
 #[derive(Debug)]
 #[must_use = "the write is not committed before this completes"]
-pub(crate) struct Commit(Option<oneshot::Receiver<Outcome>>);
+pub(crate) struct ReplicationWait(Option<oneshot::Receiver<Outcome>>);
 
-impl Commit {
+impl ReplicationWait {
     pub(crate) const fn is_pending(&self) -> bool {
         self.0.is_some()
     }
@@ -78,10 +78,10 @@ impl State {
         self.last_request
     }
 
-    fn wait_for(&mut self, request: RequestId) -> Commit {
+    fn wait_for(&mut self, request: RequestId) -> ReplicationWait {
         let (sender, receiver) = oneshot::channel();
         self.waiting.insert(request, sender);
-        Commit(Some(receiver))
+        ReplicationWait(Some(receiver))
     }
 
     fn complete(&mut self, request: RequestId, outcome: Outcome) {
@@ -159,16 +159,16 @@ impl Replicas {
         (pending, acks): (PendingAppend, Acks),
         log: &mut PartitionLog,
         appended: &Appended,
-    ) -> Commit {
+    ) -> ReplicationWait {
         self.call(None, |state, now| {
             let reported = state.replication.appended(pending, log, appended, now);
             match acks {
                 // The broker has closed its replicas meanwhile, so the commit fails immediately.
-                _ if reported.is_err() => Commit(Some(oneshot::channel().1)),
+                _ if reported.is_err() => ReplicationWait(Some(oneshot::channel().1)),
                 Acks::All { request, .. } if log.high_watermark() < appended.offsets.end => {
                     state.wait_for(request)
                 }
-                _ => Commit(None),
+                _ => ReplicationWait(None),
             }
         })
     }
@@ -180,7 +180,7 @@ impl Replicas {
         log: &mut PartitionLog,
         offset: i64,
         timeout_ms: i32,
-    ) -> Result<Commit, ErrorCode> {
+    ) -> Result<ReplicationWait, ErrorCode> {
         self.call(None, |state, now| {
             let request = state.new_request_id();
             let deleted = state.replication.delete_records(request, log, offset, timeout_ms, now);

@@ -1,6 +1,6 @@
 //! Advancing the log start offset, and compaction. Both stop at the high watermark.
 
-use super::{Commit, Partition};
+use super::{Partition, ReplicationWait};
 use crate::log::{Log, compact};
 use crate::sync::lock;
 use kafka_coordination::ErrorCode;
@@ -12,7 +12,11 @@ const HIGH_WATERMARK: i64 = -1;
 
 impl Partition {
     /// Serves one partition of `DeleteRecords`.
-    pub(crate) fn delete_records(&self, offset: i64, timeout_ms: i32) -> Result<Commit, ErrorCode> {
+    pub(crate) fn delete_records(
+        &self,
+        offset: i64,
+        timeout_ms: i32,
+    ) -> Result<ReplicationWait, ErrorCode> {
         let mut log = self.synced_log();
         log.state.leader_epoch().ok_or(ErrorCode::NotLeaderOrFollower)?;
         if !log.may_delete_records() {

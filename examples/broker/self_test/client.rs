@@ -64,11 +64,11 @@ impl Client {
         let header_version = R::Response::header_version(version);
         let header = ResponseHeader::decode(&mut reply, header_version)?;
         if header.correlation_id != self.correlation_id {
-            return Err("the response is to another request".into());
+            return Err("the response has the wrong correlation id".into());
         }
         let response = R::Response::decode(&mut reply, version)?;
         if !reply.is_empty() {
-            return Err("the response is longer than its version".into());
+            return Err("the response has trailing bytes".into());
         }
         Ok(response)
     }

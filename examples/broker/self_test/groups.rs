@@ -10,16 +10,16 @@ pub(crate) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
     let mut first = Member::connect(test_broker.address, "shared").await?;
     let first_response = first.client.call(9, &first.request()).await?;
     let ok = first_response.error_code == 79 && first_response.member_id.starts_with("self-test-");
-    checks.that(ok, "a member receives its id first: 79");
+    checks.that(ok, "the first JoinGroup gets MEMBER_ID_REQUIRED and a member id");
     // Join with this member id, or the rebalance would wait for the pending member.
     first.id = first_response.member_id;
     let joined = first.join().await?;
     let ok = joined.generation_id == 1 && joined.leader == first.id && joined.members.len() == 1;
-    checks.that(ok, "the first member leads");
-    checks.equal(first.heartbeat().await?, 0, "it may wait with its assignment");
+    checks.that(ok, "the first member is the group leader");
+    checks.equal(first.heartbeat().await?, 0, "a heartbeat before SyncGroup succeeds");
     let alone = first.id.clone();
     let synced = first.sync(&[(&alone, "everything")]).await?;
-    checks.equal(&*synced.assignment, b"everything", "it gets what it has assigned");
+    checks.equal(&*synced.assignment, b"everything", "the leader receives its own assignment");
 
     let mut second = Member::connect(test_broker.address, "shared").await?;
     second_member_joins(checks, &mut first, &mut second).await?;
@@ -47,7 +47,7 @@ async fn second_member_joins(
     checks.equal(
         (joined.generation_id, rejoined.generation_id),
         (2, 2),
-        "a second member makes a new generation, which the first learns from its heartbeat",
+        "a second member starts a new generation, and the first rejoins after a heartbeat",
     );
     let leads = joined.members.is_empty() && rejoined.members.len() == 2;
     checks.that(leads, "only the leader receives the members");
@@ -55,9 +55,12 @@ async fn second_member_joins(
     let assigned = [(&one, "half"), (&other, "rest")];
     let (waited, synced) = tokio::join!(second.sync(&[]), first.sync(&assigned));
     let assigned = (waited?.assignment, synced?.assignment);
-    checks.that(assigned.0 == "rest" && assigned.1 == "half", "each gets its part from the leader");
+    checks.that(
+        assigned.0 == "rest" && assigned.1 == "half",
+        "each member receives its assignment from the leader",
+    );
     first.generation = 1;
-    checks.equal(first.heartbeat().await?, 22, "the generation before is refused: 22");
+    checks.equal(first.heartbeat().await?, 22, "the previous generation gets ILLEGAL_GENERATION");
     first.generation = 2;
     Ok(())
 }
@@ -78,7 +81,8 @@ async fn describe_and_list(checks: &mut Checks, member: &mut Member) -> Result<(
         let response = member.client.call(version, &request).await?;
         let ok = matches!(&*response.groups, [dead]
             if &*dead.group_state == "Dead" && dead.error_code == error);
-        checks.that(ok, format_args!("DescribeGroups {version} finds no group: {error}"));
+        checks
+            .that(ok, format_args!("DescribeGroups {version} of an unknown group: error {error}"));
     }
     for version in 0..=5 {
         let response = member.client.call(version, &ListGroupsRequest::default()).await?;
@@ -89,7 +93,7 @@ async fn describe_and_list(checks: &mut Checks, member: &mut Member) -> Result<(
         ListGroupsRequest::default().with_states_filter(vec![StrBytes::from_static_str("Empty")]);
     let response = member.client.call(5, &empty).await?;
     let ok = response.groups.iter().all(|listed| listed.group_id.0 != group);
-    checks.that(ok, "but not among the empty ones");
+    checks.that(ok, "ListGroups with the state filter Empty omits the group");
     Ok(())
 }
 
@@ -100,15 +104,19 @@ async fn leader_leaves(
     second: &mut Member,
 ) -> Result<(), Failure> {
     checks.equal(first.leave().await?, 0, "a member leaves");
-    checks.equal(first.leave().await?, 25, "and is there no more");
-    checks.equal(second.heartbeat().await?, 27, "the other is to join again");
+    checks.equal(first.leave().await?, 25, "a second LeaveGroup gets UNKNOWN_MEMBER_ID");
+    checks.equal(second.heartbeat().await?, 27, "the other member gets REBALANCE_IN_PROGRESS");
     let joined = second.join().await?;
-    checks.equal((joined.generation_id, joined.members.len()), (3, 1), "and leads now");
+    checks.equal(
+        (joined.generation_id, joined.members.len()),
+        (3, 1),
+        "the other member becomes the leader",
+    );
     let id = second.id.clone();
     let synced = second.sync(&[(&id, "everything")]).await?;
-    checks.equal(&*synced.assignment, b"everything", "and takes over");
-    checks.equal(second.leave().await?, 0, "until it leaves too");
-    checks.equal(second.heartbeat().await?, 25, "and the group is gone");
+    checks.equal(&*synced.assignment, b"everything", "the new leader receives all partitions");
+    checks.equal(second.leave().await?, 0, "the last member leaves");
+    checks.equal(second.heartbeat().await?, 25, "a heartbeat after leaving gets UNKNOWN_MEMBER_ID");
     Ok(())
 }
 
@@ -123,10 +131,10 @@ async fn static_members(checks: &mut Checks, test_broker: &TestBroker) -> Result
     after.instance = Some("one");
     let joined = after.join().await?;
     let ok = joined.generation_id == before.generation && joined.skip_assignment;
-    checks.that(ok, "a static member comes back into its generation");
+    checks.that(ok, "a static member rejoins without a new generation");
     let synced = after.sync(&[]).await?;
-    checks.equal(&*synced.assignment, b"everything", "and keeps what it had");
-    checks.equal(before.heartbeat().await?, 82, "under its old id it is fenced: 82");
-    checks.equal(after.leave().await?, 0, "it leaves");
+    checks.equal(&*synced.assignment, b"everything", "the static member keeps its assignment");
+    checks.equal(before.heartbeat().await?, 82, "its old member id gets FENCED_INSTANCE_ID");
+    checks.equal(after.leave().await?, 0, "the static member leaves");
     Ok(())
 }

@@ -68,7 +68,7 @@ impl Checks {
     /// Counts a scenario that ended with an error as a failed check.
     pub(crate) fn record_outcome(&mut self, scenario: &str, outcome: Result<(), Failure>) {
         if let Err(failure) = outcome {
-            self.that(false, format_args!("{scenario} goes on: {failure}"));
+            self.that(false, format_args!("{scenario} ended with an error: {failure}"));
         }
     }
 }

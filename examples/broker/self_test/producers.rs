@@ -52,16 +52,17 @@ async fn in_flight(
     for index in 1..6 {
         let reply = client.produce(topic, 0, nth_batch(id, 0, index)?).await?;
         let offset = i64::from(index * RECORDS);
-        checks.equal(reply, (0, offset), "a batch that was stored gets its offset again");
+        checks.equal(reply, (0, offset), "a duplicate batch gets its original offset");
     }
-    for (what, index) in
-        [("one older than the last five is out of order", 0), ("so is one after a gap", 7)]
-    {
+    for (what, index) in [
+        ("a duplicate older than the last five batches is out of order", 0),
+        ("a batch after a sequence gap is out of order", 7),
+    ] {
         let reply = client.produce(topic, 0, nth_batch(id, 0, index)?).await?;
         checks.equal(reply, (OUT_OF_ORDER_SEQUENCE_NUMBER, -1), what);
     }
     let reply = client.produce(topic, 0, nth_batch(id, 0, 6)?).await?;
-    checks.equal(reply, (0, 18), "and the next one is stored behind the last");
+    checks.equal(reply, (0, 18), "the next batch in sequence is appended");
     Ok(())
 }
 
@@ -75,12 +76,12 @@ async fn epochs(
     checks.equal(
         reply,
         (OUT_OF_ORDER_SEQUENCE_NUMBER, -1),
-        "a new epoch does not start in the middle",
+        "a new epoch with a non-zero sequence is out of order",
     );
     let reply = client.produce(topic, 0, nth_batch(id, 1, 0)?).await?;
-    checks.equal(reply, (0, 21), "it starts at sequence 0");
+    checks.equal(reply, (0, 21), "a new epoch starts at sequence 0");
     let reply = client.produce(topic, 0, nth_batch(id, 0, 7)?).await?;
-    checks.equal(reply, (INVALID_PRODUCER_EPOCH, -1), "and fences the old one");
+    checks.equal(reply, (INVALID_PRODUCER_EPOCH, -1), "the new epoch fences the old epoch");
     Ok(())
 }
 
@@ -120,8 +121,12 @@ async fn dropped_responses(checks: &mut Checks) -> Result<(), Failure> {
     }
     let program = test_broker.broker.stats.client("dropped-client", "dropped-client");
     let counted = (program.responses_dropped.value(), program.duplicates.value());
-    checks.equal(counted, (3, 2), "and the batch, sent three times, is stored once");
-    checks.equal(test_broker.broker.stats.records_appended.value(), 3, "with all its records");
+    checks.equal(counted, (3, 2), "a batch that is sent three times is appended once");
+    checks.equal(
+        test_broker.broker.stats.records_appended.value(),
+        3,
+        "all records of the retried batch are appended",
+    );
     server.abort();
     Ok(())
 }

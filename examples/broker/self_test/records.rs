@@ -88,23 +88,23 @@ async fn invalid_batches(
     for (what, records, expected) in [
         ("a wrong checksum", with_byte(20, good.get(20).map_or(0, |byte| byte ^ 1)), 2),
         ("a changed byte", with_byte(good.len() - 1, 0xee), 2),
-        ("a cut batch", good.slice(..good.len() - 1), 2),
-        ("a cut header", good.slice(..60), 2),
+        ("a truncated batch", good.slice(..good.len() - 1), 2),
+        ("a truncated header", good.slice(..60), 2),
         ("a length beyond the end", with_valid_crc(8, &longer), 2),
         ("an old format", with_byte(16, 1), 87),
         ("no batch", Bytes::new(), 87),
         ("two batches", twice, 87),
-        ("a false count", with_valid_crc(57, &3_i32.to_be_bytes()), 87),
-        ("a huge count", with_valid_crc(57, &i32::MAX.to_be_bytes()), 87),
+        ("a wrong record count", with_valid_crc(57, &3_i32.to_be_bytes()), 87),
+        ("a huge record count", with_valid_crc(57, &i32::MAX.to_be_bytes()), 87),
         ("a control batch", with_valid_crc(21, &[0, 0x20]), 87),
         ("a transactional batch", with_valid_crc(21, &[0, 0x10]), 53),
         ("a batch over the limit", batch(&[1], 1 << 20)?, 10),
     ] {
         let (error, _) = client.produce(topic, 1, records).await?;
-        checks.equal(error, expected, format_args!("{what} is refused"));
+        checks.equal(error, expected, format_args!("{what} is rejected"));
     }
     let (error, _) = client.produce(topic, 3, good.clone()).await?;
-    checks.equal(error, 3, "a partition that does not exist gets 3");
+    checks.equal(error, 3, "an unknown partition gets UNKNOWN_TOPIC_OR_PARTITION");
     let mut by_id = produce(topic, 0, good);
     for data in &mut by_id.topic_data {
         data.name = StrBytes::default().into();
@@ -115,7 +115,7 @@ async fn invalid_batches(
     checks.equal(
         partitions.next().map(|found| found.error_code),
         Some(100),
-        "an unknown topic id gets 100",
+        "an unknown topic id gets UNKNOWN_TOPIC_ID",
     );
     Ok(())
 }
@@ -126,12 +126,12 @@ async fn offsets(
     topic: &TestTopic,
 ) -> Result<(), Failure> {
     for (what, timestamp, expected) in [
-        ("the end", -1, (-1, 6)),
-        ("the start", -2, (-1, 0)),
+        ("the latest offset", -1, (-1, 6)),
+        ("the earliest offset", -2, (-1, 0)),
         ("the largest timestamp", -3, (60, 4)),
         ("a timestamp", 20, (30, 1)),
         ("a timestamp in a later batch", 45, (60, 4)),
-        ("a timestamp beyond all", 61, (-1, -1)),
+        ("no offset for a timestamp after all records", 61, (-1, -1)),
     ] {
         let partition =
             ListOffsetsPartition::default().with_timestamp(timestamp).with_current_leader_epoch(-1);
@@ -166,11 +166,15 @@ async fn versions(
     }
     let mut fetcher = Fetcher::connect(test_broker.address, BY_ID).await?;
     let reply = fetcher.fetch(&[(topic, 0, 6), (topic, 1, 7), (topic, 2, -1)]).await?;
-    checks.equal(reply.errors(), vec![(0, 0), (1, 1), (2, 1)], "offsets out of range get 1");
+    checks.equal(
+        reply.errors(),
+        vec![(0, 0), (1, 1), (2, 1)],
+        "invalid offsets get OFFSET_OUT_OF_RANGE",
+    );
     let mut fetcher = Fetcher::connect(test_broker.address, BY_ID).await?;
     fetcher.replica_id = 2;
     let follower = fetcher.fetch(&[(topic, 0, 0)]).await?;
-    checks.equal(follower.errors(), vec![(0, 6)], "a follower that is no replica gets 6");
+    checks.equal(follower.errors(), vec![(0, 6)], "an unknown replica gets NOT_LEADER_OR_FOLLOWER");
     Ok(())
 }
 
@@ -185,22 +189,18 @@ async fn limits(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Fai
     let mut fetcher = Fetcher::connect(test_broker.address, BY_ID).await?;
     fetcher.max_bytes = 1;
     let reply = fetcher.fetch(&[(&topic, 0, 0), (&topic, 1, 0), (&topic, 2, 0)]).await?;
-    checks.equal(
-        reply.with_records(),
-        vec![0],
-        "one batch comes even over the limit, and no second one",
-    );
+    checks.equal(reply.with_records(), vec![0], "only the first batch may exceed max_bytes");
     let first = reply.partitions.first().map(|partition| partition.size);
-    checks.equal(first, Some(size), "a batch comes whole");
+    checks.equal(first, Some(size), "the first batch is not truncated");
     let mut served = Vec::new();
     for _ in 0..3 {
         served.extend(fetcher.fetch(&[]).await?.with_records());
     }
-    checks.equal(served, vec![0, 1, 2], "under a small limit each partition is served in its turn");
+    checks.equal(served, vec![0, 1, 2], "a small max_bytes serves partitions round-robin");
     let mut fetcher = Fetcher::connect(test_broker.address, BY_ID).await?;
     fetcher.partition_max_bytes = i32::try_from(size)? + 1;
     let reply = fetcher.fetch(&[(&topic, 0, 0), (&topic, 1, 0)]).await?;
     let sizes: Vec<_> = reply.partitions.iter().map(|partition| partition.size).collect();
-    checks.equal(sizes, vec![size, size], "the limit of a partition holds");
+    checks.equal(sizes, vec![size, size], "partition_max_bytes is enforced");
     Ok(())
 }

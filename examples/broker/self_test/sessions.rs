@@ -42,43 +42,47 @@ async fn lifecycle(
     let ok = response.session_id > 0
         && response.indexes() == [0, 1, 2, 3]
         && response.with_records() == [0];
-    checks.that(ok, format_args!("{label}: (0, 0) opens a session and returns all partitions"));
+    checks.that(ok, format_args!("{label}: a full fetch creates a session with all partitions"));
 
     let response = fetcher.fetch(&[]).await?;
     checks.equal(
         response.with_records(),
         vec![0],
-        format_args!("{label}: records come again until the offset moves"),
+        format_args!("{label}: records are resent until the fetch offset advances"),
     );
     let response = fetcher.fetch(&[(topic, 0, 1)]).await?;
     checks.equal(
         response.indexes(),
         NO_PARTITIONS.into(),
-        format_args!("{label}: nothing new is an empty response"),
+        format_args!("{label}: the response is empty if nothing has changed"),
     );
     client.produce(topic, 2, batch(&[1], 1)?).await?;
     let response = fetcher.fetch(&[]).await?;
     checks.equal(
         response.with_records(),
         vec![2],
-        format_args!("{label}: what has changed, and no more"),
+        format_args!("{label}: only changed partitions are returned"),
     );
     let high_watermarks: Vec<_> =
         response.partitions.iter().map(|partition| partition.high_watermark).collect();
-    checks.equal(high_watermarks, vec![1], format_args!("{label}: with its high watermark"));
+    checks.equal(
+        high_watermarks,
+        vec![1],
+        format_args!("{label}: the new high watermark is returned"),
+    );
 
     let response = fetcher.fetch_and_forget(&[(topic, 2, 1)], &[(topic, 3)]).await?;
     checks.equal(
         response.indexes(),
         NO_PARTITIONS.into(),
-        format_args!("{label}: a partition is forgotten"),
+        format_args!("{label}: a partition is removed from the session"),
     );
     client.produce(topic, 3, batch(&[1], 1)?).await?;
     let response = fetcher.fetch(&[]).await?;
     checks.equal(
         response.indexes(),
         NO_PARTITIONS.into(),
-        format_args!("{label}: and not served any more"),
+        format_args!("{label}: a removed partition is not returned"),
     );
     let response = fetcher.fetch(&[(topic, 3, 1)]).await?;
     checks.equal(
@@ -93,15 +97,19 @@ async fn lifecycle(
     checks.equal(
         (response.error, response.session_id),
         (71, 0),
-        format_args!("{label}: a wrong epoch gets 71"),
+        format_args!("{label}: a wrong epoch gets INVALID_FETCH_SESSION_EPOCH"),
     );
     let response = fetcher.fetch(&[]).await?;
-    checks.equal(response.error, 0, format_args!("{label}: and the session lives on"));
+    checks.equal(response.error, 0, format_args!("{label}: the session survives a wrong epoch"));
     let other = if version >= 13 { BY_NAME } else { BY_ID };
     fetcher.version = other;
     let response = fetcher.fetch_with_metadata(fetcher.metadata, &[], &[]).await?;
     fetcher.version = version;
-    checks.equal(response.error, 106, format_args!("{label}: names and ids do not mix"));
+    checks.equal(
+        response.error,
+        106,
+        format_args!("{label}: a session cannot mix topic names and ids"),
+    );
     Ok(fetcher)
 }
 
@@ -117,7 +125,7 @@ async fn delayed_fetches(
     let started = Instant::now();
     let response = fetcher.fetch(&[]).await?;
     let ok = started.elapsed() >= SHORT && response.error == 0 && response.partitions.is_empty();
-    checks.that(ok, format_args!("{label}: an idle session waits"));
+    checks.that(ok, format_args!("{label}: an idle fetch waits for max_wait_ms"));
 
     fetcher.max_wait_ms = i32::try_from(LONG.as_millis())?;
     let started = Instant::now();
@@ -128,7 +136,7 @@ async fn delayed_fetches(
     });
     produced?;
     let ok = started.elapsed() < LONG / 2 && response?.with_records() == [1];
-    checks.that(ok, format_args!("{label}: records wake a session that waits"));
+    checks.that(ok, format_args!("{label}: an append completes a delayed incremental fetch"));
 
     let started = Instant::now();
     let mut other = Fetcher::connect(fetcher.client.address()?, fetcher.version).await?;
@@ -140,7 +148,7 @@ async fn delayed_fetches(
     });
     produced?;
     let ok = started.elapsed() < LONG / 2 && response?.with_records() == [1];
-    checks.that(ok, format_args!("{label}: records wake a first fetch that waits"));
+    checks.that(ok, format_args!("{label}: an append completes a delayed full fetch"));
 
     // The client disconnects after the broker has accepted its fetch. The session continues at the
     // next epoch.
@@ -151,7 +159,7 @@ async fn delayed_fetches(
     let response = other.fetch_with_metadata(next, &[], &[]).await?;
     checks.that(
         left && response.error == 0,
-        format_args!("{label}: a session outlives a client that leaves while it waits"),
+        format_args!("{label}: a session survives a disconnect during a delayed fetch"),
     );
     let mut waiting = Fetcher::connect(other.client.address()?, other.version).await?;
     let opened = waiting.fetch(&[(topic, 1, 2)]).await?.session_id;
@@ -195,24 +203,28 @@ async fn metadata(
         let expected = (error, opens, usize::from(error == 0));
         let session =
             if session_id == unknown { "unknown".to_owned() } else { session_id.to_string() };
-        checks.equal(response, expected, format_args!("{label}: ({session}, {epoch})"));
+        checks.equal(
+            response,
+            expected,
+            format_args!("{label}: session id {session}, epoch {epoch}"),
+        );
     }
     let first = fetcher.fetch(&wanted).await?.session_id;
     let replaced = FetchMetadata { session_id: first, epoch: 0 };
     let second = fetcher.fetch_with_metadata(replaced, &wanted, &[]).await?.session_id;
-    checks.that(second > 0 && second != first, format_args!("{label}: (id, 0) replaces a session"));
+    checks.that(second > 0 && second != first, format_args!("{label}: epoch 0 replaces a session"));
     let response =
         fetcher.fetch_with_metadata(FetchMetadata::new_incremental(first), &[], &[]).await?;
-    checks.equal(response.error, 70, format_args!("{label}: the replaced one is gone"));
+    checks.equal(response.error, 70, format_args!("{label}: the replaced session is not found"));
     let before = test_broker.broker.state_stats().sessions;
     let close = FetchMetadata { session_id: second, epoch: -1 };
     let response = fetcher.fetch_with_metadata(close, &[], &[]).await?;
     let ok = response.error == 0
         && response.session_id == 0
         && test_broker.broker.state_stats().sessions == before - 1;
-    checks.that(ok, format_args!("{label}: (id, -1) closes a session"));
+    checks.that(ok, format_args!("{label}: epoch -1 closes a session"));
     let response =
         fetcher.fetch_with_metadata(FetchMetadata::new_incremental(second), &[], &[]).await?;
-    checks.equal(response.error, 70, format_args!("{label}: the closed one is gone"));
+    checks.equal(response.error, 70, format_args!("{label}: the closed session is not found"));
     Ok(())
 }

@@ -64,7 +64,7 @@ impl TransactionalProducer {
                 code => return Err(format!("no producer id: error {code}").into()),
             }
         }
-        Err("no end of concurrent transactions".into())
+        Err("CONCURRENT_TRANSACTIONS on every retry".into())
     }
 
     /// Switches the producer to `transaction.version` 2.

@@ -61,32 +61,48 @@ async fn commit_and_abort(
     checks.equal(
         producer.end(true).await?,
         INVALID_TXN_STATE,
-        "there is no transaction to end yet",
+        "EndTxn without a transaction gets INVALID_TXN_STATE",
     );
     let reply = producer.produce(topic, 0).await?;
-    checks.equal(reply.0, 120, "a partition that was not added takes no batch");
-    checks.equal(producer.write(topic, 0).await?, (0, 0), "one that was added does");
+    checks.equal(reply.0, 120, "a partition outside the transaction rejects a batch");
+    checks.equal(producer.write(topic, 0).await?, (0, 0), "an added partition accepts a batch");
     let found = visible(&fetch_committed(test_broker, topic).await?);
-    checks.equal(found, Some((0, false, Some(vec![]))), "no reader sees it before it is committed");
-    checks.equal(latest_offset(test_broker, topic, 1).await?, 0, "and the log ends before it");
-    checks.equal(latest_offset(test_broker, topic, 0).await?, 2, "but for readers of everything");
-    checks.equal(producer.end(true).await?, 0, "it is committed");
-    checks.equal(producer.end(true).await?, 0, "and again, should the response be lost");
-    checks.equal(producer.end(false).await?, INVALID_TXN_STATE, "but not aborted any more");
+    checks.equal(found, Some((0, false, Some(vec![]))), "read_committed hides an open transaction");
+    checks.equal(
+        latest_offset(test_broker, topic, 1).await?,
+        0,
+        "the last stable offset precedes the transaction",
+    );
+    checks.equal(
+        latest_offset(test_broker, topic, 0).await?,
+        2,
+        "the read_uncommitted end offset includes the transaction",
+    );
+    checks.equal(producer.end(true).await?, 0, "the transaction is committed");
+    checks.equal(producer.end(true).await?, 0, "a retried commit succeeds");
+    checks.equal(producer.end(false).await?, INVALID_TXN_STATE, "an abort after the commit fails");
     let found = visible(&fetch_committed(test_broker, topic).await?);
-    checks.equal(found, Some((3, true, Some(vec![]))), "then every reader sees it");
+    checks.equal(
+        found,
+        Some((3, true, Some(vec![]))),
+        "read_committed returns the committed records",
+    );
 
     producer.write(topic, 0).await?;
-    checks.equal(producer.end(false).await?, 0, "the next one is aborted");
+    checks.equal(producer.end(false).await?, 0, "the next transaction is aborted");
     let found = visible(&fetch_committed(test_broker, topic).await?);
     checks.equal(
         found,
         Some((6, true, Some(vec![(id, 3)]))),
-        "which readers get as an aborted transaction",
+        "a read_committed fetch lists the aborted transaction",
     );
     let mut fetcher = Fetcher::connect(test_broker.address, BY_ID).await?;
     let found = visible(&fetcher.fetch(&[(topic, 0, 0)]).await?);
-    checks.equal(found, Some((6, true, None)), "unless they read everything");
+    checks.equal(
+        found,
+        Some((6, true, None)),
+        "a read_uncommitted fetch lists no aborted transactions",
+    );
 
     producer.write(topic, 0).await?;
     let non_transactional = BatchProducer {
@@ -96,7 +112,11 @@ async fn commit_and_abort(
         transactional: false,
     };
     let reply = producer.client.produce(topic, 0, batch_of(non_transactional, &[1], 10)?).await?;
-    checks.equal(reply.0, INVALID_TXN_STATE, "an open transaction takes no batch outside of it");
+    checks.equal(
+        reply.0,
+        INVALID_TXN_STATE,
+        "a non-transactional batch is rejected during a transaction",
+    );
     producer.write(topic, 1).await?;
     producer.end(true).await?;
     let mut fetcher = Fetcher::connect(test_broker.address, BY_ID).await?;
@@ -144,9 +164,9 @@ async fn commit_completes_delayed_fetch(
         sleep(Duration::from_millis(200)).await;
         producer.end(true).await
     });
-    let found = found.map_err(|_| "the fetch waits for ever")??;
+    let found = found.map_err(|_| "the delayed fetch did not complete")??;
     let ok = ended? == 0 && found.with_records() == [0];
-    checks.that(ok, "a commit wakes the readers that wait for it");
+    checks.that(ok, "a commit completes a delayed read_committed fetch");
     Ok(())
 }
 
@@ -158,19 +178,23 @@ async fn fencing(
     let mut old = TransactionalProducer::init(test_broker.address, "fencing", MINUTE_MS).await?;
     old.write(topic, 0).await?;
     let mut new = TransactionalProducer::init(test_broker.address, "fencing", MINUTE_MS).await?;
-    checks.equal((new.id, new.epoch), (old.id, 2), "the next of its name has a higher epoch");
+    checks.equal((new.id, new.epoch), (old.id, 2), "a second InitProducerId bumps the epoch");
     let found = visible(&fetch_committed(test_broker, topic).await?);
     let aborted = Some((3, true, Some(vec![(old.id, 0)])));
-    checks.equal(found, aborted, "and the transaction that was left open is aborted");
+    checks.equal(found, aborted, "the old producer's open transaction is aborted");
     checks.equal(
         old.produce(topic, 0).await?.0,
         INVALID_PRODUCER_EPOCH,
-        "the old one writes no more",
+        "the fenced producer cannot produce",
     );
-    checks.equal(old.add(topic, 0).await?, PRODUCER_FENCED, "nor does it begin a transaction");
-    checks.equal(old.end(true).await?, PRODUCER_FENCED, "nor end one");
+    checks.equal(
+        old.add(topic, 0).await?,
+        PRODUCER_FENCED,
+        "the fenced producer cannot add a partition",
+    );
+    checks.equal(old.end(true).await?, PRODUCER_FENCED, "the fenced producer cannot commit");
     new.write(topic, 0).await?;
-    checks.equal(new.end(true).await?, 0, "the new one does");
+    checks.equal(new.end(true).await?, 0, "the new producer commits");
     Ok(())
 }
 
@@ -189,16 +213,20 @@ async fn invalid_requests(
     checks.equal(
         other.end(true).await?,
         INVALID_PRODUCER_ID_MAPPING,
-        "a transaction is not ended by another",
+        "another transactional id cannot end the transaction",
     );
-    checks.equal(other.add(topic, 0).await?, INVALID_PRODUCER_ID_MAPPING, "nor added to");
+    checks.equal(
+        other.add(topic, 0).await?,
+        INVALID_PRODUCER_ID_MAPPING,
+        "another transactional id cannot add a partition",
+    );
     // The sequence number is valid, so only transaction verification can reject the batch.
     other.sequence = producer.sequence;
     other.epoch = producer.epoch + 1;
     checks.equal(
         other.produce(topic, 0).await?.0,
         INVALID_PRODUCER_ID_MAPPING,
-        "nor is a higher epoch invented",
+        "another transactional id cannot produce with a higher epoch",
     );
     let mut unknown =
         TransactionalProducer::init(test_broker.address, "soon-unknown", MINUTE_MS).await?;
@@ -206,9 +234,9 @@ async fn invalid_requests(
     checks.equal(
         unknown.end(true).await?,
         INVALID_PRODUCER_ID_MAPPING,
-        "an unknown transactional id ends nothing",
+        "an unknown transactional id cannot end a transaction",
     );
-    checks.equal(producer.end(true).await?, 0, "its producer does");
+    checks.equal(producer.end(true).await?, 0, "the transaction's own producer commits");
     Ok(())
 }
 
@@ -226,11 +254,11 @@ async fn timeout_aborts(
     timeout(TIMEOUT, fetcher.fetch(&[])).await??;
     let found = visible(&fetch_committed(test_broker, topic).await?);
     let aborted = Some((3, true, Some(vec![(producer.id, 0)])));
-    checks.equal(found, aborted, "a transaction that takes too long is aborted");
-    checks.equal(producer.end(true).await?, PRODUCER_FENCED, "and its producer fenced");
+    checks.equal(found, aborted, "a transaction that times out is aborted");
+    checks.equal(producer.end(true).await?, PRODUCER_FENCED, "the timeout fences the producer");
     for timeout_ms in [0, -1, 900_001] {
         let refused = TransactionalProducer::init(test_broker.address, "overdue", timeout_ms).await;
-        checks.that(refused.is_err(), format_args!("a timeout of {timeout_ms} ms is refused"));
+        checks.that(refused.is_err(), format_args!("a timeout of {timeout_ms} ms is rejected"));
     }
     Ok(())
 }

@@ -2,7 +2,7 @@
 //! cluster, node and directory ids, and `.kafka_cleanshutdown` shows that no record was lost.
 
 use super::disk::{self, damaged, with_path};
-use crate::random::HostRandom;
+use crate::random::SystemRandom;
 use kafka_coordination::LogDirectoryId;
 use kafka_coordination::lifecycle::{CleanShutdown, MetaProperties};
 use std::fs::{self, File};
@@ -49,7 +49,7 @@ impl Identity {
         root: &Path,
         cluster_id: &str,
         node_id: i32,
-        random: &mut HostRandom,
+        random: &mut SystemRandom,
     ) -> io::Result<Self> {
         let read = |name| -> io::Result<_> {
             Ok(disk::read(&root.join(name))?.map(|it| String::from_utf8_lossy(&it).into_owned()))
@@ -121,7 +121,7 @@ mod tests {
     use crate::tests::crash::Directory;
 
     fn open(root: &Path, cluster_id: &str, node_id: i32) -> io::Result<Identity> {
-        Identity::open(root, cluster_id, node_id, &mut HostRandom::new())
+        Identity::open(root, cluster_id, node_id, &mut SystemRandom::new())
     }
 
     #[test]

@@ -5,7 +5,7 @@
 //! metadata.journal                  of a single node: cluster id, topics, configs, producer ids
 //! replication-offset-checkpoint     in a cluster: the high watermarks
 //! reserve                           disk space for deleting records and ending transactions
-//! topology-descriptions/N               on a single node, the topology description of a streams group
+//! topology-descriptions/N           on a single node, the topology description of a streams group
 //! topics/ID/PARTITION/              a log, in files with Kafka's names and bytes:
 //!   00000000000000000000.log          record batches from that offset on
 //!   00000000000000000000.txnindex     aborted transactions whose markers are among them

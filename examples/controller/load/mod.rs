@@ -5,7 +5,7 @@ pub(crate) mod writer;
 
 use crate::client::{Client, Failure};
 use crate::print_line;
-use crate::random::HostRandom;
+use crate::random::SystemRandom;
 use kafka_coordination::kraft::format::{Address, BootstrapServers};
 use kafka_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
 use std::time::{Duration, Instant};
@@ -29,7 +29,7 @@ const CONTROLLER: i8 = 2;
 pub(crate) async fn run(nodes: &BootstrapServers, records: u64) -> Result<bool, Failure> {
     let nodes: Vec<Address> = nodes.iter().map(|(_, address)| address.clone()).collect();
     let start = Instant::now();
-    let run = Run::start(nodes.clone(), HostRandom::new().next_u64(), WRITERS);
+    let run = Run::start(nodes.clone(), SystemRandom::new().next_u64(), WRITERS);
     let (mut last, mut since) = (0, Instant::now());
     while last < records && since.elapsed() < STALL_TIMEOUT {
         sleep(Duration::from_millis(50)).await;

@@ -19,7 +19,7 @@ pub(crate) use crate::client::Failure;
 use crate::machine::Machine;
 use crate::peers::Peers;
 use crate::print_line;
-use crate::random::HostRandom;
+use crate::random::SystemRandom;
 use crate::storage::Disk;
 use appends::Appends;
 use bytes::Bytes;
@@ -74,7 +74,7 @@ pub(crate) struct Node {
     machine: Machine,
     peers: Peers,
     clock: SystemClock,
-    random: HostRandom,
+    random: SystemRandom,
     cluster_id: String,
     listener: ListenerName,
     /// The number of records between snapshots; 0 disables snapshots.

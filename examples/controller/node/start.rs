@@ -5,7 +5,7 @@ use crate::args::Args;
 use crate::machine::Machine;
 use crate::peers::{Context, Peers};
 use crate::print_line;
-use crate::random::HostRandom;
+use crate::random::SystemRandom;
 use crate::storage::{Disk, Identity, InitialVoters, Meta, Recovered};
 use kafka_coordination::kraft::message::Node as Address;
 use kafka_coordination::kraft::voters::{
@@ -56,7 +56,7 @@ impl Node {
             bootstrap: args.bootstrap.clone(),
         };
         let clock = SystemClock::new();
-        let mut random = HostRandom::new();
+        let mut random = SystemRandom::new();
         let voters = args.voters.to_voter_set(&listener)?;
         let now = clock.timestamp();
         let recovered = Disk::open(root, &identity, &first, voters, now, &mut random)?;

@@ -3,7 +3,7 @@
 use super::wait_until;
 use crate::client::Failure;
 use crate::load::{self, check};
-use crate::random::HostRandom;
+use crate::random::SystemRandom;
 use crate::status;
 use kafka_coordination::kraft::format::Address;
 use kafka_coordination::kraft::voters::DirectoryId;
@@ -36,7 +36,7 @@ struct Node {
 impl Cluster {
     /// Reserves addresses and directories, and starts no node yet.
     pub(super) fn new() -> Result<Self, Failure> {
-        let mut random = HostRandom::new();
+        let mut random = SystemRandom::new();
         let name = format!("kafka-coordination-controller-{}", std::process::id());
         let directory = std::env::temp_dir().join(name);
         fs::create_dir_all(&directory)?;
@@ -147,7 +147,7 @@ impl Cluster {
     /// Suspends or resumes a node's process.
     pub(super) fn pause(&self, id: i32, is_paused: bool) -> Result<(), Failure> {
         let process = self.nodes.get(&id).and_then(|node| node.process.as_ref());
-        signal(process.ok_or("it does not run")?, if is_paused { "-STOP" } else { "-CONT" })
+        signal(process.ok_or("the node is not running")?, if is_paused { "-STOP" } else { "-CONT" })
     }
 
     /// Replaces a node by one with the same address, an empty disk and `--auto-join`.
@@ -172,13 +172,13 @@ impl Cluster {
         for (id, node) in nodes {
             let Some(mut process) = node.process.take() else { continue };
             let mut status = None;
-            wait_until(&format!("{id} ends"), async || {
+            wait_until(&format!("node {id} exits"), async || {
                 status = process.try_wait()?;
                 Ok(status.is_some())
             })
             .await?;
             if cfg!(unix) && !status.is_some_and(|status| status.success()) {
-                return Err(format!("{id} has ended with {status:?}").into());
+                return Err(format!("node {id} exited with {status:?}").into());
             }
         }
         Ok(())
@@ -256,7 +256,7 @@ impl Cluster {
         if output.contains("cut 40 bytes off the log") {
             return Ok(());
         }
-        Err(format!("{id} has not cut the log").into())
+        Err(format!("node {id} has not truncated its log").into())
     }
 }
 

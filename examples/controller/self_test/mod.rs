@@ -7,7 +7,7 @@ mod voters;
 use crate::client::Failure;
 use crate::load::writer::Run;
 use crate::load::{WRITERS, check_nodes};
-use crate::random::HostRandom;
+use crate::random::SystemRandom;
 use cluster::Cluster;
 use std::fmt::Display;
 use std::time::{Duration, Instant};
@@ -28,7 +28,7 @@ pub(crate) async fn run() -> Result<bool, Failure> {
     match outcome {
         Ok(records) => {
             cluster.delete();
-            println!("all held in {seconds:.1} s, {records} records");
+            println!("all checks passed in {seconds:.1} s, {records} records");
             Ok(true)
         }
         Err(error) => {
@@ -46,9 +46,9 @@ async fn scenario(cluster: &mut Cluster) -> Result<usize, Failure> {
         cluster.start_voter(id, &first)?;
     }
     let (leader, _) = cluster.leader().await?;
-    ok(format_args!("three nodes elect {leader}"));
+    ok(format_args!("three nodes elect node {leader} as leader"));
 
-    let run = Run::start(cluster.addresses(), HostRandom::new().next_u64(), WRITERS);
+    let run = Run::start(cluster.addresses(), SystemRandom::new().next_u64(), WRITERS);
     await_progress(&run).await?;
     ok("records are written");
     kill_each(cluster, &run, &first).await?;
@@ -59,31 +59,31 @@ async fn scenario(cluster: &mut Cluster) -> Result<usize, Failure> {
     }
     cluster.await_voters(&all).await?;
     run.set_bootstrap(cluster.addresses());
-    ok("two more are voters");
+    ok("two observers are added as voters");
     kill_together(cluster, &run, &all).await?;
     let old = cluster.directory_id(4)?;
     cluster.replace(4)?;
     cluster.await_replaced(4, old).await?;
-    ok("4 has lost its disk and is a voter again");
+    ok("node 4 rejoins the voters after losing its disk");
     let left = shrink(cluster, &run, &all).await?;
 
     let logs = run.stop().await;
     let found = check_nodes(&cluster.addresses(), &logs, WAIT_TIMEOUT).await?;
-    ok("all that was acknowledged is on all five, once and in order");
+    ok("all five nodes have every acknowledged record, once and in order");
     cluster.check_torn_write(left.first().copied().unwrap_or(1)).await?;
-    ok("a torn batch is cut off");
+    ok("a torn batch is truncated");
     cluster.terminate(&all).await?;
     for id in all {
         cluster.restart(id)?;
     }
     cluster.await_voters(&left).await?;
     check_nodes(&cluster.addresses(), &logs, WAIT_TIMEOUT).await?;
-    ok("all of it is there after all have ended and started again");
-    let run = Run::start(cluster.addresses(), HostRandom::new().next_u64(), WRITERS);
+    ok("all records survive a restart of all nodes");
+    let run = Run::start(cluster.addresses(), SystemRandom::new().next_u64(), WRITERS);
     await_progress(&run).await?;
     let logs = run.stop().await;
     let more = check_nodes(&cluster.addresses(), &logs, WAIT_TIMEOUT).await?;
-    ok("and more is written");
+    ok("more records are written after the restart");
     Ok(found + more)
 }
 
@@ -95,16 +95,16 @@ async fn kill_each(cluster: &mut Cluster, run: &Run, ids: &[i32]) -> Result<(), 
         let role = if *id == leader { "the leader" } else { "a follower" };
         cluster.kill(*id)?;
         restart_and_catch_up(cluster, run, &[*id]).await?;
-        ok(format_args!("kill -9 of {id}, {role}"));
+        ok(format_args!("kill -9 of node {id}, {role}"));
     }
     let (leader, _) = cluster.leader().await?;
     cluster.kill(leader)?;
     restart_and_catch_up(cluster, run, &[leader]).await?;
-    ok(format_args!("kill -9 of {leader}, the leader"));
+    ok(format_args!("kill -9 of node {leader}, the leader"));
     let (leader, _) = cluster.leader().await?;
     cluster.terminate(&[leader]).await?;
     restart_and_catch_up(cluster, run, &[leader]).await?;
-    ok(format_args!("{leader} has led and handed over"));
+    ok(format_args!("leader {leader} resigns and shuts down gracefully"));
     if cfg!(unix) {
         let (leader, _) = cluster.leader().await?;
         cluster.pause(leader, true)?;
@@ -114,7 +114,7 @@ async fn kill_each(cluster: &mut Cluster, run: &Run, ids: &[i32]) -> Result<(), 
         cluster.pause(leader, false)?;
         run.set_bootstrap(cluster.addresses());
         cluster.await_caught_up(leader).await?;
-        ok(format_args!("{leader} has led, was held up and sees that another leads"));
+        ok(format_args!("leader {leader} is suspended, and then follows the new leader"));
     }
     Ok(())
 }
@@ -126,7 +126,7 @@ async fn kill_together(cluster: &mut Cluster, run: &Run, all: &[i32]) -> Result<
     cluster.kill(leader)?;
     cluster.kill(other)?;
     restart_and_catch_up(cluster, run, &[leader, other]).await?;
-    ok(format_args!("kill -9 of {leader}, the leader, and {other} of five"));
+    ok(format_args!("kill -9 of two of five nodes: leader {leader} and node {other}"));
     for id in all {
         cluster.kill(*id)?;
     }
@@ -134,7 +134,7 @@ async fn kill_together(cluster: &mut Cluster, run: &Run, all: &[i32]) -> Result<
         cluster.restart(*id)?;
     }
     await_progress(run).await?;
-    ok("kill -9 of all five");
+    ok("kill -9 of all five nodes");
     Ok(())
 }
 
@@ -162,7 +162,7 @@ async fn shrink(cluster: &Cluster, run: &Run, all: &[i32]) -> Result<Vec<i32>, F
         left.retain(|id| *id != leader);
         cluster.await_voters(&left).await?;
         await_progress(run).await?;
-        ok(format_args!("{leader} has led and is no voter any more"));
+        ok(format_args!("leader {leader} is removed from the voters"));
     }
     Ok(left)
 }

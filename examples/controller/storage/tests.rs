@@ -3,7 +3,7 @@
 mod damage;
 
 use super::{Disk, Identity, InitialVoters, METADATA, Recovered};
-use crate::random::HostRandom;
+use crate::random::SystemRandom;
 use kafka_coordination::Timestamp;
 use kafka_coordination::kraft::format::InitialQuorum;
 use kafka_coordination::kraft::log::{
@@ -40,7 +40,7 @@ impl TempDir {
             bootstrap,
             ..InitialVoters::default()
         };
-        Disk::open(&self.0, &identity, &first, VoterSet::empty(), NOW, &mut HostRandom::new())
+        Disk::open(&self.0, &identity, &first, VoterSet::empty(), NOW, &mut SystemRandom::new())
     }
 
     fn file(&self, name: &str) -> PathBuf {

@@ -10,7 +10,7 @@ use super::{Journal, Publisher};
 use crate::api_error::ApiError;
 use crate::config::{self, ConfigOverrides, Defaults, TopicConfig, overrides_in};
 use crate::internal::is_internal;
-use crate::random::HostRandom;
+use crate::random::SystemRandom;
 use crate::storage::StoredTopic;
 use crate::sync::lock;
 use crate::topics::{Node, Topic, Topics, topic_memory};
@@ -147,7 +147,7 @@ impl LocalController {
         partitions: i32,
         configs: ConfigOverrides,
     ) -> Result<TopicId, ErrorCode> {
-        let id = TopicId::from_u128(HostRandom::new().next_u128());
+        let id = TopicId::from_u128(SystemRandom::new().next_u128());
         self.create_topic_as(id, name, partitions, configs).map(|()| id)
     }
 

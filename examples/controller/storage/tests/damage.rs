@@ -1,7 +1,7 @@
 //! Disks with more damage than a crash causes, and directories that must be refused.
 
 use super::{NOW, TempDir, append, snapshot};
-use crate::random::HostRandom;
+use crate::random::SystemRandom;
 use crate::storage::{Disk, Identity, InitialVoters, METADATA, Recovered};
 use kafka_coordination::kraft::format::InitialQuorum;
 use kafka_coordination::kraft::log::{OffsetAndEpoch, encode_snapshot_footer};
@@ -104,7 +104,7 @@ fn formatting_requires_a_quorum_and_a_valid_cluster_id() {
             advertised: Endpoint::new("CONTROLLER", "localhost", 9093),
         };
         let first = InitialVoters { quorum, ..InitialVoters::default() };
-        let random = &mut HostRandom::new();
+        let random = &mut SystemRandom::new();
         Disk::open(&dir.0, &identity, &first, VoterSet::empty(), NOW, random).is_ok()
     };
     assert!(!formatted(Some("cluster"), InitialQuorum::Unspecified), "no bootstrap servers");
