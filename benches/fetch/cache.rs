@@ -59,7 +59,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
 fn idle_with_change_tracking(criterion: &mut Criterion, partitions: usize) {
     let mut host = Host::new(partitions, ChangeTracking::On);
     let mut baseline = Changed::new(partitions);
-    let name = format!("cache/idle by changes/{partitions}");
+    let name = format!("cache/idle with change tracking/{partitions}");
     let logs = vec![Log::default(); partitions];
     paired(criterion, &name, || baseline.run(&[], &logs), || host.fetch());
 }
@@ -162,7 +162,7 @@ fn marked(criterion: &mut Criterion, partitions: usize) {
     let mut random = Pcg64Mcg::new(1);
     let mut baseline = Baseline::new(partitions);
     let mut baseline_random = Pcg64Mcg::new(1);
-    let name = format!("cache/marked/{partitions}");
+    let name = format!("cache/partition marked as changed/{partitions}");
     paired(
         criterion,
         &name,
@@ -187,7 +187,7 @@ fn accepted(criterion: &mut Criterion, sessions: usize) {
     let mut many = ManySessions::new(sessions);
     let mut baseline = Lru::new(sessions);
     let (mut baseline_random, mut random) = (Pcg64Mcg::new(1), Pcg64Mcg::new(1));
-    let name = format!("cache/accepted/{sessions}");
+    let name = format!("cache/incremental fetch accepted/{sessions}");
     paired(
         criterion,
         &name,

@@ -53,7 +53,7 @@ fn changed_topics(criterion: &mut Criterion, topics: u32) {
         let refreshed = subscriptions.on_image_changes(black_box(&changes), &next);
         black_box(refreshed.map(str::len).sum::<usize>());
     };
-    paired(criterion, &format!("change/10 topics/{topics}"), baseline, case);
+    paired(criterion, &format!("metadata update/10 topics changed/{topics}"), baseline, case);
 
     // The broker whose rack changes has no replica of any topic.
     hashes(&mut subscriptions);
@@ -64,7 +64,12 @@ fn changed_topics(criterion: &mut Criterion, topics: u32) {
         let refreshed = subscriptions.on_metadata_update([], black_box(&[1_000]), &image);
         assert_eq!(black_box(refreshed.len()), 0);
     };
-    paired(criterion, &format!("change/a rack of no topic/{topics}"), baseline, case);
+    paired(
+        criterion,
+        &format!("metadata update/rack of a broker without replicas/{topics}"),
+        baseline,
+        case,
+    );
 }
 
 struct Baseline {

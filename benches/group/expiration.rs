@@ -21,7 +21,7 @@ const INTERVAL_MS: i64 = 600_000;
 
 pub(crate) fn bench(criterion: &mut Criterion) {
     for offsets in [20_000, 400_000, 2_000_000, 20_000_000] {
-        let name = format!("sweep/{offsets}");
+        let name = format!("offset expiration/nothing expired/{offsets}");
         if !is_measuring(&name) && offsets > 20_000 {
             continue;
         }

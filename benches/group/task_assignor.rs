@@ -29,7 +29,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
         let mut one_left = first;
         one_left.members = &remaining;
 
-        for (row, group) in [("first target", first), ("one left", one_left)] {
+        for (row, group) in [("first assignment", first), ("one member left", one_left)] {
             let baseline = || _ = black_box(round_robin(black_box(&group)));
             let case = || _ = black_box(StickyTaskAssignor.assign(black_box(&group)));
             paired(criterion, &format!("sticky/{row}/{size}"), baseline, case);

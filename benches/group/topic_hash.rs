@@ -1,7 +1,7 @@
 //! The hash of one topic with three replicas per partition.
 //!
 //! Baseline: the precomputed racks of each partition are sorted, and their UTF-16 code units are
-//! copied into a reused buffer, which is hashed once. The `hash` case's baseline only hashes.
+//! copied into a reused buffer, which is hashed once. In one case the baseline is XXH3 alone.
 
 use criterion::Criterion;
 use kafka_coordination::group::{Subscriptions, TopicHasher};
@@ -33,16 +33,16 @@ fn topic_hash_only(criterion: &mut Criterion, partitions: i32, brokers: i32) {
     let mut hasher = TopicHasher::new();
     assert_eq!(hasher.topic_hash(&image, topic).as_i64(), hash(&bytes));
 
-    let title = format!("topic/first/{brokers} brokers/{partitions}");
+    let title = format!("topic/cold rack cache/{brokers} brokers/{partitions}");
     let case = || _ = black_box(hasher.topic_hash(&image, black_box(topic)));
     paired(criterion, &title, || _ = black_box(baseline.serialise()), case);
 
     let mut hasher = hasher.with_image(&image);
-    let title = format!("topic/next/{brokers} brokers/{partitions}");
+    let title = format!("topic/warm rack cache/{brokers} brokers/{partitions}");
     let case = || _ = black_box(hasher.topic_hash(black_box(topic)));
     paired(criterion, &title, || _ = black_box(baseline.serialise()), case);
 
-    let title = format!("topic/hash/{brokers} brokers/{partitions}");
+    let title = format!("topic/against XXH3 alone/{brokers} brokers/{partitions}");
     let case = || _ = black_box(hasher.topic_hash(black_box(topic)));
     paired(criterion, &title, || _ = black_box(hash(black_box(&bytes))), case);
 }

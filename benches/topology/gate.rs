@@ -77,7 +77,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
             let now = Monotonic::from_millis(1);
             assert!(!black_box(manager.heartbeat(&request, &LiveGroups, &mut random, now)));
         };
-        paired(criterion, &format!("gate/in a window/{groups}"), baseline, case);
+        paired(criterion, &format!("topology heartbeat/in backoff/{groups}"), baseline, case);
 
         // The clock advances by more than the longest backoff window before each heartbeat.
         let (mut baseline_now, mut now) = (0, 0);
@@ -91,7 +91,12 @@ pub(crate) fn bench(criterion: &mut Criterion) {
             let now = Monotonic::from_millis(now);
             assert!(manager.heartbeat(&request, &LiveGroups, &mut random, now));
         };
-        paired(criterion, &format!("gate/asks/{groups}"), baseline, case);
+        paired(
+            criterion,
+            &format!("topology heartbeat/description requested/{groups}"),
+            baseline,
+            case,
+        );
 
         let stored = Belief::from_record(EPOCH, -1).expect("an epoch");
         let baseline = || {
@@ -103,7 +108,12 @@ pub(crate) fn bench(criterion: &mut Criterion) {
             let now = Monotonic::from_millis(1);
             assert!(!black_box(manager.heartbeat(&request, &LiveGroups, &mut random, now)));
         };
-        paired(criterion, &format!("gate/has what it needs/{groups}"), baseline, case);
+        paired(
+            criterion,
+            &format!("topology heartbeat/description already stored/{groups}"),
+            baseline,
+            case,
+        );
     }
 }
 
