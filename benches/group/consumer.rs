@@ -96,9 +96,10 @@ fn send_heartbeat(host: &mut Host, heartbeat: &ConsumerHeartbeat<'_>) -> i32 {
     let mut epoch = 0;
     host.call(
         |groups, env| groups.consumer_heartbeat(RequestId(1), heartbeat, env),
-        |response| match black_box(response) {
-            GroupAnswer::ConsumerHeartbeat(Ok(response)) => epoch = response.member_epoch,
-            other => panic!("{other:?}"),
+        |response| {
+            if let GroupAnswer::ConsumerHeartbeat(response) = black_box(response) {
+                epoch = response.expect("the heartbeat is accepted").member_epoch;
+            }
         },
     );
     epoch

@@ -262,7 +262,7 @@ impl Controller {
             let result = self.apply_isr_proposal(request.broker_id, proposal, cx);
             match result {
                 Err(ErrorCode::IneligibleReplica) => {
-                    cx.coverage.reach(RareState::IneligibleReplica)
+                    cx.coverage.reach(RareState::IneligibleReplica);
                 }
                 Err(ErrorCode::InvalidUpdateVersion) => {
                     cx.coverage.reach(RareState::InvalidUpdateVersion);

@@ -466,11 +466,11 @@ pub(crate) fn with_view<R>(
     kind: Option<&GroupKind>,
     with: impl FnOnce(Option<&GroupView<'_>>) -> R,
 ) -> R {
-    let consumes = |topic: &str| topic == "x";
+    let is_subscribed = |topic: &str| topic == "x";
     let nothing = |_: &str| false;
     let at_5 = |_: &OffsetToCommit<'_>| Some(5);
     let member = Some(MemberView { epoch: 5, is_classic: false, assignment_epoch: &at_5 });
-    let topics = Topics::Known(&consumes);
+    let topics = Topics::Known(&is_subscribed);
     let classic = |state, state_time, topics| {
         GroupView::Classic(ClassicView {
             state,

@@ -219,7 +219,7 @@ impl Cluster {
                 self.nodes[index].snapshot_bytes_received = 0;
             }
             ReplicaEffect::WriteSnapshot(bytes) => {
-                self.nodes[index].snapshot_bytes_received += bytes.len()
+                self.nodes[index].snapshot_bytes_received += bytes.len();
             }
             ReplicaEffect::InstallSnapshot(id) => self.install(index, id)?,
             ReplicaEffect::Deliver { from, to } => self.deliver(index, from, to)?,

@@ -57,7 +57,7 @@ impl Kafka {
         let caller = if matches!(kind, Kind::Push(_)) { Caller::Push } else { Caller::Delete };
         match (mark(view.latest.streams().as_ref(), caller), kind) {
             (Mark::Refused, Kind::DeleteGroups) => {
-                self.set_stage(operation, kind, Stage::RemovalQueued)
+                self.set_stage(operation, kind, Stage::RemovalQueued);
             }
             (Mark::Refused, _) => {}
             (Mark::Covered, _) => {
@@ -151,10 +151,10 @@ impl Coordinator for Kafka {
             }
             Stage::RemovalQueued => self.effects.push_back(Effect::Tombstone),
             Stage::FinalWriteAfterJoinQueued => {
-                self.finish(operation, kind, CallResult::Done, view)
+                self.finish(operation, kind, CallResult::Done, view);
             }
             Stage::WritingBarrier | Stage::Calling | Stage::WritingFinal => {
-                self.set_stage(operation, kind, stage)
+                self.set_stage(operation, kind, stage);
             }
         }
     }
@@ -172,7 +172,7 @@ impl Coordinator for Kafka {
             }
             // The group is removed whether or not the final write was committed.
             (Stage::WritingFinal, Kind::DeleteGroups, _) => {
-                self.set_stage(operation, kind, Stage::RemovalQueued)
+                self.set_stage(operation, kind, Stage::RemovalQueued);
             }
             _ => {}
         }
@@ -183,7 +183,7 @@ impl Coordinator for Kafka {
         let Some((kind, _)) = self.operations.remove(&operation) else { return };
         match (kind, end) {
             (Kind::Conversion, CallResult::Done) => {
-                self.set_stage(operation, kind, Stage::RemovalQueued)
+                self.set_stage(operation, kind, Stage::RemovalQueued);
             }
             (Kind::Push(_), CallResult::Done | CallResult::Refused) | (_, CallResult::Done) => {
                 self.set_stage(operation, kind, Stage::FinalWriteQueued(end));

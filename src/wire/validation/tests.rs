@@ -241,7 +241,7 @@ fn minimal_elements_decode_within_the_amplification_bound() {
             }
             let mut decoded = Ok(());
             let memory = allocation_counter::measure(|| {
-                decoded = decode(direction, bytes, message, version)
+                decoded = decode(direction, bytes, message, version);
             });
             let context = format!("{} v{version} array {index}", message.api_key);
             decoded.unwrap_or_else(|error| panic!("{context}: {error}"));
@@ -309,7 +309,7 @@ fn unknown_tagged_fields_decode_within_the_amplification_bound() {
             let bound = bytes.len() * MAX_AMPLIFICATION + usize::try_from(FIXED_ALLOWANCE).unwrap();
             let mut decoded = Ok(());
             let memory = allocation_counter::measure(|| {
-                decoded = decode(direction, bytes, message, version)
+                decoded = decode(direction, bytes, message, version);
             });
             let context = format!("{} v{version} array {index}", message.api_key);
             assert_eq!(decoded, Ok(()), "{context}");

@@ -57,7 +57,7 @@ impl Host<'_> {
                 self.reported_high_watermark = offset;
             }
             ReplicaEffect::InstallSnapshot(id) => {
-                self.completions.push_back(Completion::Installed(id))
+                self.completions.push_back(Completion::Installed(id));
             }
             ReplicaEffect::Deliver { from, to } => {
                 assert!(

@@ -5,6 +5,7 @@ mod host;
 mod requests;
 mod streams;
 
+use core::sync::atomic::{AtomicUsize, Ordering};
 use host::{Host, PARTITIONS, log};
 use kafka_coordination::broker::{GroupShard, Shard as _};
 use kafka_coordination::group::GroupConfig;
@@ -24,7 +25,6 @@ use requests::{
     add_offsets, add_partitions, codes, commit, consumer_join, end, fetch, group_requests, init,
     join, markers, str_bytes, transaction_requests, txn_commit,
 };
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 const OK: ErrorCode = ErrorCode::None;
 

@@ -102,7 +102,7 @@ fn corruption_at_any_byte_stays_within_the_memory_bound() {
                 response[at] = byte;
                 let response = Bytes::from(response);
                 assert_memory_is_bounded(response.len(), || {
-                    drop(decode_answer(sent, response, &listener()))
+                    drop(decode_answer(sent, response, &listener()));
                 });
             }
         }
@@ -140,7 +140,7 @@ fn many_small_batches_stay_within_the_memory_bound() {
     for batch in [empty, bytes(kafka::CONTROL).to_vec()] {
         let records = Bytes::from(batch.repeat(500));
         assert_memory_is_bounded(records.len(), || {
-            assert_eq!(log_batches(&records).unwrap().len(), 500)
+            assert_eq!(log_batches(&records).unwrap().len(), 500);
         });
     }
 }

@@ -294,7 +294,7 @@ impl Model {
             Body::Error(error) => response.error = *error,
             Body::Sessionless(_) => {}
             Body::Full(builder) => {
-                self.create(builder, read_results, offered_id, now, &mut response)
+                self.create(builder, read_results, offered_id, now, &mut response);
             }
             Body::Incremental(session, epoch) => {
                 let session = session.borrow();

@@ -236,7 +236,7 @@ impl World {
             Op::NextRequest(client_index)
                 if self.clients[client(client_index)].waits_for.is_none() =>
             {
-                self.send_next_request(client(client_index))
+                self.send_next_request(client(client_index));
             }
             Op::NextRequest(_) => {}
             Op::Retry(client_index) => self.send_next_request(client(client_index)),
@@ -253,7 +253,7 @@ impl World {
             }
             Op::Leave(client_index) => self.leave(client(client_index)),
             Op::InvalidRequest(client_index, kind) => {
-                self.invalid_request(client(client_index), kind)
+                self.invalid_request(client(client_index), kind);
             }
             Op::AdvanceClock(ms) if ms < 0 => self.now += i64::from(ms),
             Op::AdvanceClock(ms) => self.advance(ms.into()),
