@@ -86,12 +86,8 @@ impl<'m> ListFilters<'m> {
         unknown_states.sort_unstable();
         unknown_states.dedup();
         let pattern = request.transactional_id_pattern.as_ref().map(StrBytes::as_str);
-        // Each coordinator sorts a copy, which is O(n) if they are already sorted.
-        let mut producer_ids: Vec<i64> =
-            request.producer_id_filters.iter().map(|id| **id).collect();
-        producer_ids.sort_unstable();
         Self {
-            producer_ids,
+            producer_ids: request.producer_id_filters.iter().map(|id| **id).collect(),
             states: (!request.state_filters.is_empty()).then_some(states),
             unknown_states,
             longer_than_ms: Some(request.duration_filter).filter(|&ms| ms >= 0),
@@ -109,7 +105,9 @@ impl<'m> ListFilters<'m> {
     /// The filters for all coordinators of a broker to share. They keep only whether there is a
     /// pattern, and not the unknown states.
     pub(in crate::wire) fn into_shared(self) -> ListFilters<'static> {
-        let Self { producer_ids, states, longer_than_ms, pattern, .. } = self;
+        let Self { mut producer_ids, states, longer_than_ms, pattern, .. } = self;
+        // Each coordinator sorts a copy, which is O(n) if they are already sorted.
+        producer_ids.sort_unstable();
         let (pattern, unknown_states) = (pattern.map(|_| ""), Vec::new());
         ListFilters { producer_ids, states, unknown_states, longer_than_ms, pattern }
     }
