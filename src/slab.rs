@@ -168,6 +168,15 @@ impl<T: Named<N>, N: AsRef<[u8]> + ?Sized> Registry<T, N> {
         self.entries.get_mut(key)
     }
 
+    /// Like `get_mut`, for a key that must be in use. A debug build asserts that it is.
+    #[inline]
+    #[track_caller]
+    pub(crate) fn occupied_mut(&mut self, key: u32) -> Option<&mut T> {
+        let entry = self.get_mut(key);
+        debug_assert!(entry.is_some(), "the key {key} is vacant");
+        entry
+    }
+
     /// The key of the entry with this name.
     #[inline]
     pub(crate) fn find(&self, name: &N) -> Option<u32> {

@@ -289,7 +289,7 @@ impl Subscriptions {
     /// Removes a topic's hash, and adds its groups to those that must refresh.
     fn invalidate(&mut self, key: u32) {
         let Self { topics, groups, affected, update, .. } = self;
-        let Some(topic) = topics.get_mut(key) else { return };
+        let Some(topic) = topics.occupied_mut(key) else { return };
         topic.lookup = Lookup::NotCached;
         for &group in &topic.groups {
             if let Some(entry) = groups.get_mut(group).filter(|entry| entry.update != *update) {
@@ -378,7 +378,7 @@ impl Subscriptions {
     ) {
         let key = self.groups.find_or_insert(group, || Group::new(group));
         let Self { groups, topics, .. } = self;
-        let Some(entry) = groups.get_mut(key) else { return };
+        let Some(entry) = groups.occupied_mut(key) else { return };
         let name_of = |topic| topics.get(topic).map_or("", Named::name);
         let mut removed = None;
         match entry.topics.binary_search_by(|&topic| compare_names(name_of(topic), name)) {
@@ -443,7 +443,7 @@ impl Subscriptions {
             return;
         }
         let key = self.groups.find_or_insert(group, || Group::new(group));
-        let Some(entry) = self.groups.get_mut(key) else { return };
+        let Some(entry) = self.groups.occupied_mut(key) else { return };
         if entry.topics == new_topics {
             return;
         }
@@ -467,7 +467,7 @@ impl Subscriptions {
     }
 
     fn unsubscribe(&mut self, group: u32, topic: u32, mode: UnusedHash) {
-        let Some(entry) = self.topics.get_mut(topic) else { return };
+        let Some(entry) = self.topics.occupied_mut(topic) else { return };
         entry.groups.remove(&group);
         let is_kept = mode == UnusedHash::Kept && entry.hash().is_some();
         if entry.groups.is_empty() && !is_kept {

@@ -145,7 +145,7 @@ impl SlotList {
     }
 
     fn remove(&mut self, slots: &mut Registry<MemberSlot>, key: MemberKey) {
-        let Some(&MemberSlot { prev, next, .. }) = slots.get(key.0) else { return };
+        let Some(&mut MemberSlot { prev, next, .. }) = slots.occupied_mut(key.0) else { return };
         *prev.and_then(|it| slots.get_mut(it.0)).map_or(&mut self.first, |it| &mut it.next) = next;
         *next.and_then(|it| slots.get_mut(it.0)).map_or(&mut self.last, |it| &mut it.prev) = prev;
         self.length -= 1;

@@ -437,7 +437,9 @@ impl<K: GroupType> ModernGroup<K> {
 
     /// Updates the counts and the order for a member that has changed.
     fn recount_member(&mut self, key: MemberKey, before: MemberCounts) {
-        let Some(member) = self.members.get(key.0) else { return };
+        let Some(member) = self.members.get(key.0) else {
+            return debug_assert!(false, "the member has just changed");
+        };
         let now = member.counts();
         if let Some(epoch) = now.reconciled {
             self.reconciled.add(epoch);

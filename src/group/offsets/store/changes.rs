@@ -88,7 +88,7 @@ impl OffsetStore {
     fn restore_slot(&mut self, key: Key, before: Slot) {
         let keeps_slot =
             !before.is_vacant() || self.undo_index(&before, key, self.undo_log.len()).is_some();
-        let Some(group) = self.groups.get_mut(key.group) else { return };
+        let Some(group) = self.groups.occupied_mut(key.group) else { return };
         let entry = group.pages.entry(key.topic, key.partition, || 1, &mut self.bytes);
         let Some((current, _)) = entry else { return };
         let after = core::mem::replace(current, before);
@@ -112,7 +112,7 @@ impl OffsetStore {
     }
 
     fn remove_slot(&mut self, key: Key) {
-        let Some(group) = self.groups.get_mut(key.group) else { return };
+        let Some(group) = self.groups.occupied_mut(key.group) else { return };
         if group.pages.remove(key.topic, key.partition, &mut self.bytes) {
             self.release_topic(key);
             self.remove_if_unused(key.group);

@@ -417,7 +417,7 @@ impl OffsetStore {
     /// Like `set`, but schedules no expiration. `additional` is as for [`Pages::entry`].
     fn replace(&mut self, key: Key, mut slot: Slot, additional: impl FnOnce() -> usize) {
         slot.change = self.position();
-        let Some(group) = self.groups.get_mut(key.group) else { return };
+        let Some(group) = self.groups.occupied_mut(key.group) else { return };
         let entry = group.pages.entry(key.topic, key.partition, additional, &mut self.bytes);
         let Some((current, is_new_page)) = entry else { return };
         let kind = if slot.is_vacant() { ChangeKind::Removed } else { ChangeKind::Committed };
@@ -436,7 +436,7 @@ impl OffsetStore {
     /// the next expiration.
     #[cold]
     fn update_offset_counts(&mut self, index: u32, is_removed: bool) {
-        let Some(group) = self.groups.get_mut(index) else { return };
+        let Some(group) = self.groups.occupied_mut(index) else { return };
         group.offsets = if is_removed { group.offsets - 1 } else { group.offsets + 1 };
         self.offsets = if is_removed { self.offsets - 1 } else { self.offsets + 1 };
         let key_bytes = heap::long_key_bytes(&group.name);
@@ -467,7 +467,7 @@ impl OffsetStore {
     /// Sets the due time of a group, and updates the `due` index.
     #[cold]
     fn set_due(&mut self, index: u32, at: i64) {
-        let Some(group) = self.groups.get_mut(index) else { return };
+        let Some(group) = self.groups.occupied_mut(index) else { return };
         let previous = core::mem::replace(&mut group.due, at);
         if previous != NEVER {
             self.due.remove(&(previous, index));
@@ -485,7 +485,7 @@ impl OffsetStore {
         since: Option<Timestamp>,
     ) {
         let index = self.entry(group_id);
-        let Some(group) = self.groups.get_mut(index) else { return };
+        let Some(group) = self.groups.occupied_mut(index) else { return };
         group.needs_check = true;
         if group.offsets == 0 {
             self.schedule_expiration(index, NEXT_EXPIRATION);
@@ -581,7 +581,7 @@ impl OffsetStore {
     fn release_topic(&mut self, Key { group, topic, .. }: Key) {
         let is_used = self.slots(group, Some(topic)).next().is_some()
             || self.pending_topic_keys(group, topic).next().is_some();
-        let Some(entry) = self.topics.get_mut(topic) else { return };
+        let Some(entry) = self.topics.occupied_mut(topic) else { return };
         if !is_used {
             entry.groups.remove(&group);
         }
