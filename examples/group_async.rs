@@ -15,7 +15,7 @@ use kafka_coordination::group::offsets::{
     OffsetToFetch, OffsetsAnswer, Producer, TransactionEnd,
 };
 use kafka_coordination::group::{
-    GroupAnswer, GroupConfig, GroupCoordinator, GroupEffect, GroupEnv, GroupWrite, GroupWriteId,
+    GroupConfig, GroupCoordinator, GroupEnv, GroupOutput, GroupResponse, GroupWrite, GroupWriteId,
     GroupWriteKind,
 };
 use kafka_coordination::metadata::{ClusterImage, ImageDelta};
@@ -43,7 +43,7 @@ type Call = Box<dyn FnOnce(&mut GroupCoordinator, RequestId, &mut GroupEnv<'_>) 
 /// A queued request, and the channel for its response.
 struct Request {
     call: Call,
-    response: oneshot::Sender<GroupAnswer>,
+    response: oneshot::Sender<GroupResponse>,
 }
 
 /// The task of one partition.
@@ -54,7 +54,7 @@ struct Task {
     /// In production, use a cryptographically secure generator, and generate the seed for
     /// `GroupConfig::with_hash_seed` with it.
     random: SeededRandom,
-    waiting: HashMap<RequestId, oneshot::Sender<GroupAnswer>>,
+    waiting: HashMap<RequestId, oneshot::Sender<GroupResponse>>,
     requests: u64,
     /// The append in flight, with its offsets. There is at most one.
     append: JoinSet<(GroupWriteId, Result<Range<i64>, ErrorCode>)>,
@@ -91,7 +91,7 @@ impl Task {
             while self.groups.next_deadline().is_some_and(|due| due <= now) {
                 self.call(GroupCoordinator::handle_timeout);
             }
-            self.execute_effects();
+            self.execute_outputs();
             let due = self.groups.next_deadline();
             let wait = due.map_or(i64::MAX, |due| due.millis_since(self.clock.monotonic()));
             tokio::select! {
@@ -121,21 +121,23 @@ impl Task {
             }
         }
         self.call(GroupCoordinator::close);
-        self.execute_effects();
+        self.execute_outputs();
         self.log
     }
 
-    fn execute_effects(&mut self) {
-        while let Some(effect) = self.groups.poll_effect() {
-            match effect {
-                GroupEffect::Append(write) => self.append(&write),
-                GroupEffect::Answer { request, answer: response } => {
+    fn execute_outputs(&mut self) {
+        while let Some(output) = self.groups.poll() {
+            match output {
+                GroupOutput::Append(write) => self.append(&write),
+                GroupOutput::Respond { request, response } => {
                     // The response is dropped if the client has disconnected.
-                    let _ = self.waiting.remove(&request).map(|client| client.send(response));
+                    if let Some(client) = self.waiting.remove(&request) {
+                        let _ = client.send(response);
+                    }
                 }
-                // A host that does not resolve regex subscriptions rejects them: see
-                // `TopicExpression::compiles`.
-                GroupEffect::Resolve { .. } => {}
+                // This host enables nothing that has other outputs. It rejects regex subscriptions
+                // instead of resolving them: see `TopicExpression::compiles`.
+                _ => {}
             }
         }
     }
@@ -168,7 +170,7 @@ impl Broker {
         &self,
         group_id: &str,
         call: impl FnOnce(&mut GroupCoordinator, RequestId, &mut GroupEnv<'_>) + Send + 'static,
-    ) -> Result<GroupAnswer, ErrorCode> {
+    ) -> Result<GroupResponse, ErrorCode> {
         let coordinator = {
             let mut coordinators = self.coordinators.lock().unwrap_or_else(PoisonError::into_inner);
             coordinators.find(group_id).map_err(|error| error.code())?.clone()
@@ -197,8 +199,8 @@ impl Broker {
         });
         match response.await {
             // A successful commit may still have errors for individual partitions.
-            Ok(GroupAnswer::Offsets(OffsetsAnswer::Commit(Ok(refused)))) => refused.code(0),
-            Ok(GroupAnswer::Offsets(OffsetsAnswer::Commit(Err(error)))) => error.code(),
+            Ok(GroupResponse::Offsets(OffsetsAnswer::Commit(Ok(refused)))) => refused.code(0),
+            Ok(GroupResponse::Offsets(OffsetsAnswer::Commit(Err(error)))) => error.code(),
             Ok(_) => ErrorCode::UnknownServerError,
             Err(code) => code,
         }
@@ -218,13 +220,13 @@ impl Broker {
             groups.fetch_offsets(id, &fetch, env);
         });
         match response.await? {
-            GroupAnswer::Offsets(OffsetsAnswer::Fetch(Ok(FetchedOffsets::Asked(offsets)))) => {
+            GroupResponse::Offsets(OffsetsAnswer::Fetch(Ok(FetchedOffsets::Asked(offsets)))) => {
                 Ok(offsets.into_iter().find_map(|it| match it {
                     FetchedOffset::Committed { offset, .. } => Some(offset),
                     _ => None,
                 }))
             }
-            GroupAnswer::Offsets(OffsetsAnswer::Fetch(Err(error))) => Err(error.code()),
+            GroupResponse::Offsets(OffsetsAnswer::Fetch(Err(error))) => Err(error.code()),
             _ => Err(ErrorCode::UnknownServerError),
         }
     }
@@ -281,7 +283,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let end = TransactionEnd { producer, is_committed: false, coordinator_epoch: 0 };
     let ended =
         broker.send_request("group-0", move |it, id, env| it.end_transaction(id, &end, env)).await;
-    assert_eq!(ended, Ok(GroupAnswer::Offsets(OffsetsAnswer::EndTransaction(Ok(())))));
+    assert_eq!(ended, Ok(GroupResponse::Offsets(OffsetsAnswer::EndTransaction(Ok(())))));
 
     // Dropping the broker closes the channels, and the tasks end.
     drop(broker);

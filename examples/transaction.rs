@@ -10,8 +10,8 @@
 #![allow(clippy::panic, clippy::std_instead_of_alloc, reason = "a program that fails by panicking")]
 
 use kafka_coordination::transaction::{
-    AddPartitions, EndTransaction, InitProducerId, MarkOutcome, TopicPartitions, TransactionAnswer,
-    TransactionConfig, TransactionCoordinator, TransactionEffect, TransactionEnv,
+    AddPartitions, EndTransaction, InitProducerId, MarkOutcome, TopicPartitions, TransactionConfig,
+    TransactionCoordinator, TransactionEnv, TransactionOutput, TransactionResponse,
 };
 use kafka_coordination::{
     Clock, ErrorCode, ManualClock, RequestId, Timestamp, TopicName, TopicPartition,
@@ -62,7 +62,7 @@ impl Broker {
     fn call(
         &mut self,
         call: impl FnOnce(&mut TransactionCoordinator, &mut TransactionEnv<'_>),
-    ) -> Option<TransactionAnswer> {
+    ) -> Option<TransactionResponse> {
         // Producer ids may be skipped, but none is assigned twice.
         self.next_producer_id += 1;
         let env = &mut TransactionEnv {
@@ -73,29 +73,33 @@ impl Broker {
         };
         call(&mut self.coordinator, env);
         let mut last_response = None;
-        while let Some(effect) = self.coordinator.poll_effect() {
+        while let Some(output) = self.coordinator.poll() {
             if self.steps_left == 0 {
                 self.steps_left = usize::MAX;
                 self.restart();
                 return None;
             }
             self.steps_left -= 1;
-            match effect {
-                TransactionEffect::Append { write, .. } => {
-                    let log = &mut self.state_log;
-                    self.coordinator.records(write, |key, value| {
-                        log.push((key.to_vec(), value.map(<[u8]>::to_vec)));
-                    });
-                    self.coordinator.appended(write, Ok(()), env);
+            match output {
+                TransactionOutput::Append(write) => {
+                    let end = |log: &Vec<_>| i64::try_from(log.len()).unwrap_or(i64::MAX);
+                    let (first, log) = (end(&self.state_log), &mut self.state_log);
+                    log.extend(
+                        write.records().map(|(key, value)| (key.into(), value.map(Into::into))),
+                    );
+                    self.coordinator.appended_at(write.id(), Ok(first), env);
+                    // This log has no other replicas.
+                    self.coordinator.committed(end(log), env);
                 }
-                TransactionEffect::Mark { mark, marker, partition } => {
+                TransactionOutput::WriteMarker { mark, marker, partition } => {
                     let log = self.partitions.entry(partition.clone()).or_default();
                     log.push(Entry::Marker(marker.commit));
                     let outcome = MarkOutcome::Answered(ErrorCode::None);
                     let marked = (partition.topic.as_str(), partition.partition, outcome);
                     self.coordinator.marked(mark, [marked], env);
                 }
-                TransactionEffect::Answer { answer, .. } => last_response = Some(answer),
+                TransactionOutput::Respond { response, .. } => last_response = Some(response),
+                _ => panic!("an output of a feature that is not enabled"),
             }
         }
         last_response
@@ -107,7 +111,7 @@ impl Broker {
         self.coordinator = TransactionCoordinator::new(TransactionConfig::default(), self.epoch);
         for (key, value) in &self.state_log {
             if let Err(error) = self.coordinator.replay(key, value.as_deref()) {
-                println!("left out: {error}");
+                println!("record skipped: {error}");
             }
         }
         self.call(TransactionCoordinator::loaded);
@@ -117,13 +121,14 @@ impl Broker {
     fn send_request(
         &mut self,
         call: impl Fn(&mut TransactionCoordinator, &mut TransactionEnv<'_>),
-    ) -> TransactionAnswer {
+    ) -> TransactionResponse {
         loop {
             let Some(response) = self.call(&call) else { continue };
             let error = match response {
-                TransactionAnswer::InitProducerId(result) => result.err(),
-                TransactionAnswer::AddPartitions(result) => result.err(),
-                TransactionAnswer::EndTransaction(result) => result.err(),
+                TransactionResponse::InitProducerId(result) => result.err(),
+                TransactionResponse::AddPartitions(result) => result.err(),
+                TransactionResponse::EndTransaction(result) => result.err(),
+                _ => panic!("a response to a request that was not sent"),
             };
             match error {
                 None => return response,
@@ -144,7 +149,7 @@ fn produce(broker: &mut Broker) {
         expected: None,
     };
     let started = broker.send_request(|it, env| it.init_producer_id(RequestId(1), &init, env));
-    let TransactionAnswer::InitProducerId(Ok(producer)) = started else { return };
+    let TransactionResponse::InitProducerId(Ok(producer)) = started else { return };
 
     let (orders, payments) = (TopicName::from("orders"), TopicName::from("payments"));
     let partitions = &[

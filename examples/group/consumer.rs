@@ -9,8 +9,8 @@ use kafka_coordination::group::offsets::{
 };
 use kafka_coordination::group::protocol::{Assignment, Subscription, TopicPartitions};
 use kafka_coordination::group::{
-    ConsumerHeartbeat, GroupAnswer, GroupProtocol, Heartbeat, JoinGroup, JoinedMember, LeaveGroup,
-    LeavingMember, MemberAssignment, SyncGroup,
+    ConsumerHeartbeat, GroupProtocol, GroupResponse, Heartbeat, JoinGroup, JoinedMember,
+    LeaveGroup, LeavingMember, MemberAssignment, SyncGroup,
 };
 use std::collections::BTreeMap;
 
@@ -84,9 +84,9 @@ impl Consumer {
         }
     }
 
-    pub(crate) fn handle_response(&mut self, response: GroupAnswer, host: &mut Host) {
+    pub(crate) fn handle_response(&mut self, response: GroupResponse, host: &mut Host) {
         match response {
-            GroupAnswer::Join(response) => {
+            GroupResponse::JoinGroup(response) => {
                 self.is_awaiting_join = false;
                 self.member_id = response.member_id.as_deref().unwrap_or_default().into();
                 if response.result.is_ok() {
@@ -94,19 +94,19 @@ impl Consumer {
                     self.sync(&response.members, host);
                 }
             }
-            GroupAnswer::Sync(Ok(response)) => {
+            GroupResponse::SyncGroup(Ok(response)) => {
                 let assignment = Assignment::decode(&response.assignment).unwrap();
                 self.partitions =
                     assignment.partitions.iter().flat_map(|it| it.partitions).collect();
             }
-            GroupAnswer::ConsumerHeartbeat(Ok(response)) => {
+            GroupResponse::ConsumerGroupHeartbeat(Ok(response)) => {
                 self.epoch = response.member_epoch;
                 if let Some(assignment) = response.assignment {
                     self.partitions = assignment.iter().map(|it| it.partition.partition).collect();
                 }
             }
             // The group rebalances: the consumer revokes all partitions, and rejoins.
-            GroupAnswer::Sync(Err(_)) | GroupAnswer::Heartbeat(Err(_)) => {
+            GroupResponse::SyncGroup(Err(_)) | GroupResponse::Heartbeat(Err(_)) => {
                 (self.epoch, self.partitions) = (0, Vec::new());
             }
             _ => {}
@@ -154,7 +154,7 @@ impl Consumer {
                 partitions: Some(&[OffsetToFetch { topic, topic_id, partition }]),
             };
             host.call(|it, env| it.fetch_offsets(RequestId(self.id), &fetch, env));
-            let Some((_, GroupAnswer::Offsets(OffsetsAnswer::Fetch(Ok(found))))) =
+            let Some((_, GroupResponse::Offsets(OffsetsAnswer::Fetch(Ok(found))))) =
                 host.responses.pop()
             else {
                 panic!("the offsets can be fetched");
@@ -179,7 +179,7 @@ impl Consumer {
                 CommitOffsets { group_id: GROUP, caller, retention_ms: None, offsets: &[commit] };
             host.call(|it, env| it.commit_offsets(RequestId(self.id), &commit, env));
             let response = host.responses.pop();
-            if matches!(response, Some((_, GroupAnswer::Offsets(OffsetsAnswer::Commit(Ok(_)))))) {
+            if matches!(response, Some((_, GroupResponse::Offsets(OffsetsAnswer::Commit(Ok(_)))))) {
                 assert_eq!(read.insert((partition, offset), self.id), None, "read twice");
             }
         }

@@ -17,7 +17,7 @@ mod consumer;
 
 use consumer::Consumer;
 use kafka_coordination::group::{
-    GroupAnswer, GroupConfig, GroupCoordinator, GroupEffect, GroupEnv, GroupFilter,
+    GroupConfig, GroupCoordinator, GroupEnv, GroupFilter, GroupOutput, GroupResponse,
 };
 use kafka_coordination::metadata::{ClusterImage, ImageDelta};
 use kafka_coordination::{Monotonic, SeededRandom, Timestamp, TopicId};
@@ -39,7 +39,7 @@ struct Host {
     random: SeededRandom,
     /// A broker has two clocks: a monotonic one for deadlines, and the wall clock for records.
     now: i64,
-    responses: Vec<(u64, GroupAnswer)>,
+    responses: Vec<(u64, GroupResponse)>,
 }
 
 impl Host {
@@ -51,11 +51,11 @@ impl Host {
             random: &mut self.random,
         };
         call(&mut self.groups, &mut env);
-        while let Some(effect) = self.groups.poll_effect() {
-            match effect {
+        while let Some(output) = self.groups.poll() {
+            match output {
                 // This example has no transactions. A host with transactions checks `write.kind()`:
                 // a marker has no `records()`, but takes one offset in the log as a control record.
-                GroupEffect::Append(write) => {
+                GroupOutput::Append(write) => {
                     let first = self.log.len() as i64;
                     let records = write.records();
                     self.log
@@ -63,12 +63,12 @@ impl Host {
                     self.groups.appended(write.id(), Ok(first), &mut env);
                     self.groups.committed(self.log.len() as i64, &mut env);
                 }
-                GroupEffect::Answer { request, answer: response } => {
+                GroupOutput::Respond { request, response } => {
                     self.responses.push((request.0, response));
                 }
-                // A host that does not resolve regex subscriptions rejects them: see
-                // `TopicExpression::compiles`.
-                GroupEffect::Resolve { .. } => {}
+                // This host enables nothing that has other outputs. It rejects regex subscriptions
+                // instead of resolving them: see `TopicExpression::compiles`.
+                _ => {}
             }
         }
     }
@@ -79,7 +79,7 @@ impl Host {
         for (key, value) in &self.log {
             // One corrupt record must not keep the partition's other groups from loading.
             if let Err(error) = self.groups.replay(key, value.as_deref()) {
-                println!("a record is left out: {error}");
+                println!("record skipped: {error}");
             }
         }
         self.call(GroupCoordinator::loaded);
