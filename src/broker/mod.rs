@@ -66,6 +66,7 @@
 //! | internal topics of a streams group are missing | [`InternalTopics::to_create`] with the group's heartbeat response |
 //! | the leader changes | [`set_leader_epoch`](PartitionLog::set_leader_epoch); poll the old shard until `None`, replay the log into a new shard, and call [`end_replay`](Shard::end_replay) |
 //! | the high watermark moves | [`advance_high_watermark`](PartitionLog::advance_high_watermark), then poll the shard |
+//! | metrics are read | `stats()` of the log's [`producers`](PartitionLog::producers), and of each shard's [`coordinator`](GroupShard::coordinator) |
 //!
 //! `tests/cluster_simulation/broker` is a complete host.
 #![cfg_attr(
