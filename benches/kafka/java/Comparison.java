@@ -123,7 +123,7 @@ public final class Comparison {
         }
         OperatingSystemMXBean system = ManagementFactory.getOperatingSystemMXBean();
         if (comparison.isQuick || system.getSystemLoadAverage() > system.getAvailableProcessors()) {
-            System.err.println("The JVM had no time to warm up, so Kafka's times are far too high.");
+            System.err.println("The run was short or the machine was busy, so Kafka's times may be far too high.");
         }
     }
 
