@@ -16,13 +16,13 @@ use kafka_coordination::{Clock, ManualClock, SeededRandom, TopicId};
 use std::collections::BTreeMap;
 
 const ORDERS: TopicId = TopicId::from_u128(7);
-const VERSION: i16 = 18;
+const FETCH_VERSION: i16 = 18;
 const RECORD_BYTES: u32 = 100;
 
 /// A broker with one topic.
 struct Broker {
     /// The log end offset of each partition.
-    logs: BTreeMap<i32, i64>,
+    log_end_offsets: BTreeMap<i32, i64>,
     image: ClusterImage,
     cache: FetchCache,
     random: SeededRandom,
@@ -31,7 +31,7 @@ struct Broker {
 
 /// A fetch response: its top-level fields, and the high watermark of each included partition.
 struct Response {
-    head: ResponseHead,
+    top_level_fields: ResponseHead,
     partitions: BTreeMap<i32, i64>,
 }
 
@@ -71,7 +71,7 @@ impl Broker {
         image.apply(&delta)?;
         let config = CacheConfig::default().with_change_tracking(ChangeTracking::On);
         Ok(Self {
-            logs: (0..partitions).map(|partition| (partition, 0)).collect(),
+            log_end_offsets: (0..partitions).map(|partition| (partition, 0)).collect(),
             image,
             cache: FetchCache::new(config),
             random: SeededRandom::new(1),
@@ -80,7 +80,7 @@ impl Broker {
     }
 
     fn append(&mut self, partition: i32, records: i64) {
-        *self.logs.entry(partition).or_default() += records;
+        *self.log_end_offsets.entry(partition).or_default() += records;
         // A broker with long polling completes its delayed fetches in the closure.
         self.cache.mark(ORDERS, "orders", partition, Change::HighWatermark, |_| {});
     }
@@ -89,24 +89,27 @@ impl Broker {
     fn respond(&mut self, request: &FetchRequest<'_>) -> (Response, Vec<i32>) {
         let now = self.clock.monotonic();
         let context = self.cache.begin(request, &self.image, now);
-        let (mut reads, mut found) = (Vec::new(), Vec::new());
+        let (mut reads, mut high_watermarks) = (Vec::new(), Vec::new());
         for requested in self.cache.visit(&context) {
-            let end = self.logs.get(&requested.partition).copied().unwrap_or_default();
+            let end = self.log_end_offsets.get(&requested.partition).copied().unwrap_or_default();
             let records = u32::try_from(end - requested.params.fetch_offset).unwrap_or_default();
             let read = PartitionRead::new(requested.slot, end, 0);
             reads.push(read.with_records(records * RECORD_BYTES));
-            found.push((requested.partition, end));
+            high_watermarks.push((requested.partition, end));
         }
         let response = self.cache.finish(context, &mut reads, &mut self.random, now);
-        let head = ResponseHead {
+        let top_level_fields = ResponseHead {
             version: request.version,
             error: response.error,
             session_id: response.session_id,
             throttle_time_ms: response.throttle_time_ms,
         };
-        let included = reads.iter().zip(&found).filter(|(read, _)| read.is_included());
+        let included = reads.iter().zip(&high_watermarks).filter(|(read, _)| read.is_included());
         let partitions = included.map(|(_, &partition)| partition).collect();
-        (Response { head, partitions }, found.iter().map(|&(partition, _)| partition).collect())
+        (
+            Response { top_level_fields, partitions },
+            high_watermarks.iter().map(|&(partition, _)| partition).collect(),
+        )
     }
 }
 
@@ -120,26 +123,26 @@ impl Consumer {
             builder.add(ORDERS, "orders", &PartitionRequest { partition, params });
         }
         let plan = builder.build();
-        let topics = plan.topics(VERSION);
+        let topics = plan.topics(FETCH_VERSION);
         let requested: Vec<_> = topics
             .flat_map(|topic| topic.partitions.map(move |it| (topic.id, topic.name.as_str(), it)))
             .collect();
         let listed: Vec<i32> = requested.iter().map(|(_, _, it)| it.partition).collect();
         // This consumer removes no partition, so `FetchPlan::forgotten` is empty.
-        let request = FetchRequest::new(VERSION, plan.metadata());
+        let request = FetchRequest::new(FETCH_VERSION, plan.metadata());
         let (response, read) = request.with_lists(requested, [], |request| broker.respond(request));
 
         let included: Vec<i32> = response.partitions.keys().copied().collect();
         let partitions = included.iter().copied();
         let topic = AnsweredTopic { id: ORDERS, name: "", partitions };
         let topics = (!included.is_empty()).then_some(topic);
-        let verdict = self.session.handle_response(response.head, topics);
+        let verdict = self.session.handle_response(response.top_level_fields, topics);
         // After an unprocessable response, the next request is a full fetch.
         if verdict.is_processable() {
             self.offsets.extend(response.partitions);
         }
         let [listed, read, included] = [listed, read, included].map(|it| format!("{it:?}"));
         println!("{event:<34} {listed:<14} {read:<14} {included:<14} {verdict:?}");
-        response.head.session_id
+        response.top_level_fields.session_id
     }
 }

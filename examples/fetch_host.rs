@@ -56,7 +56,7 @@ mod wire {
 
 struct Broker {
     clock: SystemClock,
-    names: BTreeMap<TopicId, TopicName>,
+    topic_names: BTreeMap<TopicId, TopicName>,
     logs: BTreeMap<(TopicName, i32), Vec<u8>>,
     /// Locked for one call at a time, and never during a log read. The generator is for session
     /// ids; in production, use one that clients cannot predict.
@@ -66,17 +66,17 @@ struct Broker {
 /// Handles a fetch request.
 async fn fetch(broker: &Arc<Broker>, request: wire::FetchRequest) -> wire::FetchResponse {
     let (session_id, epoch) = request.session;
-    let mut head = FetchRequest::new(request.version, FetchMetadata { session_id, epoch });
-    head.fetcher = FetcherKind::of_replica(request.replica_id);
+    let mut base_request = FetchRequest::new(request.version, FetchMetadata { session_id, epoch });
+    base_request.fetcher = FetcherKind::of_replica(request.replica_id);
     let to_read = flatten_topics(&request.topics).map(|(id, name, it)| {
         let params = FetchParams::new(it.offset, it.max_bytes);
         (id, name, PartitionRequest { partition: it.index, params })
     });
     let forgotten =
         flatten_topics(&request.forgotten).map(|(id, name, &partition)| (id, name, partition));
-    let (context, partitions) = head.with_lists(to_read, forgotten, |request| {
+    let (context, partitions) = base_request.with_lists(to_read, forgotten, |request| {
         let (cache, _) = &mut *broker.sessions();
-        let context = cache.begin(request, &broker.names, broker.clock.monotonic());
+        let context = cache.begin(request, &broker.topic_names, broker.clock.monotonic());
         let visit = cache.visit(&context);
         let partitions: Vec<_> = visit
             .map(|it| (it.slot, it.topic_id, it.topic.cloned(), it.partition, it.params))
@@ -84,7 +84,7 @@ async fn fetch(broker: &Arc<Broker>, request: wire::FetchRequest) -> wire::Fetch
         (context, partitions)
     });
     // All partitions are read concurrently.
-    let reading: Vec<_> = partitions
+    let read_tasks: Vec<_> = partitions
         .into_iter()
         .map(|(slot, id, name, partition, params)| {
             let (broker, topic) = (Arc::clone(broker), name.clone());
@@ -92,16 +92,18 @@ async fn fetch(broker: &Arc<Broker>, request: wire::FetchRequest) -> wire::Fetch
             (slot, id, name, partition, tokio::spawn(read))
         })
         .collect();
-    let (mut reads, mut found) = (Vec::new(), Vec::new());
-    for (slot, id, name, partition, read) in reading {
-        let data = read.await.unwrap_or_else(|_| failed(partition, ErrorCode::UnknownServerError));
+    let (mut reads, mut fetched) = (Vec::new(), Vec::new());
+    for (slot, id, name, partition, read) in read_tasks {
+        let data = read
+            .await
+            .unwrap_or_else(|_| failed_partition(partition, ErrorCode::UnknownServerError));
         let read = PartitionRead::new(slot, data.high_watermark, 0).with_error(data.error);
         reads.push(read.with_records(data.records.len().try_into().unwrap_or(u32::MAX)));
-        found.push((id, name, data));
+        fetched.push((id, name, data));
     }
     let (cache, random) = &mut *broker.sessions();
     let response = cache.finish(context, &mut reads, random, broker.clock.monotonic());
-    let topics = response_topics(request.version, &reads, found).into_iter().map(|topic| {
+    let topics = response_topics(request.version, &reads, fetched).into_iter().map(|topic| {
         let name = topic.name.map(|name| name.to_string()).unwrap_or_default();
         wire::Topic { id: *topic.id.as_bytes(), name, partitions: topic.partitions }
     });
@@ -116,7 +118,7 @@ fn flatten_topics<P>(topics: &[wire::Topic<P>]) -> impl Iterator<Item = (TopicId
     })
 }
 
-const fn failed(index: i32, error: ErrorCode) -> wire::FetchedPartition {
+const fn failed_partition(index: i32, error: ErrorCode) -> wire::FetchedPartition {
     wire::FetchedPartition { index, error, high_watermark: -1, records: Vec::new() }
 }
 
@@ -133,9 +135,9 @@ impl Broker {
     ) -> wire::FetchedPartition {
         // Stands in for a disk read.
         tokio::task::yield_now().await;
-        let Some(topic) = topic else { return failed(index, ErrorCode::UnknownTopicId) };
+        let Some(topic) = topic else { return failed_partition(index, ErrorCode::UnknownTopicId) };
         let Some(log) = self.logs.get(&(topic, index)) else {
-            return failed(index, ErrorCode::UnknownTopicOrPartition);
+            return failed_partition(index, ErrorCode::UnknownTopicOrPartition);
         };
         let records = log.iter().skip(usize::try_from(offset).unwrap_or(0)).copied().collect();
         let high_watermark = i64::try_from(log.len()).unwrap_or(i64::MAX);
@@ -148,7 +150,7 @@ async fn main() {
     let (orders, name) = (TopicId::from_u128(7), TopicName::from("orders"));
     let broker = Arc::new(Broker {
         clock: SystemClock::new(),
-        names: BTreeMap::from([(orders, name.clone())]),
+        topic_names: BTreeMap::from([(orders, name.clone())]),
         logs: BTreeMap::from([((name.clone(), 0), vec![1, 2, 3]), ((name, 1), Vec::new())]),
         sessions: Mutex::new((FetchCache::default(), SeededRandom::new(1))),
     });
@@ -166,8 +168,8 @@ async fn main() {
             wire::FetchRequest { version: 18, replica_id: -1, session, topics, forgotten };
         let response = fetch(&broker, request).await;
         println!("response of session {}: {}", response.session_id, response.error);
-        for found in response.topics.iter().flat_map(|topic| &topic.partitions) {
-            let wire::FetchedPartition { index, error, high_watermark, records } = found;
+        for fetched in response.topics.iter().flat_map(|topic| &topic.partitions) {
+            let wire::FetchedPartition { index, error, high_watermark, records } = fetched;
             println!(
                 "    partition {index}: {error}, high watermark {high_watermark}, {records:?}"
             );

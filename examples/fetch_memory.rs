@@ -31,7 +31,7 @@ fn main() {
 /// Measures the bytes per partition of sessions that have `topics` topics each and have been used.
 fn bytes_per_partition(topics: u128, tracking: ChangeTracking) -> String {
     let name = TopicName::from("a-topic-of-eighteen");
-    let partitions: Vec<_> = (0..PARTITIONS_PER_TOPIC).map(partition).collect();
+    let partitions: Vec<_> = (0..PARTITIONS_PER_TOPIC).map(partition_request).collect();
     let requested: Vec<_> = (1..=topics)
         .map(|id| RequestTopic { id: TopicId::from_u128(id), name: "", partitions: &partitions })
         .collect();
@@ -39,19 +39,19 @@ fn bytes_per_partition(topics: u128, tracking: ChangeTracking) -> String {
     let allocated = allocation_counter::measure(|| {
         let mut random = SeededRandom::new(0);
         for _ in 0..SESSIONS {
-            let mut next = FetchMetadata::INITIAL;
-            let mut request = FetchRequest::new(18, next);
+            let mut next_metadata = FetchMetadata::INITIAL;
+            let mut request = FetchRequest::new(18, next_metadata);
             request.topics = &requested;
             // A full fetch creates the session, and two incremental fetches follow.
             for _ in 0..3 {
-                request.metadata = next;
+                request.metadata = next_metadata;
                 let context = cache.begin(&request, &|_| Some(name.clone()), Monotonic::default());
                 let mut reads: Vec<_> =
                     cache.visit(&context).map(|it| PartitionRead::new(it.slot, 1, 0)).collect();
                 let response = cache.finish(context, &mut reads, &mut random, Monotonic::default());
-                next = match next {
+                next_metadata = match next_metadata {
                     FetchMetadata::INITIAL => FetchMetadata::new_incremental(response.session_id),
-                    next => next.next_incremental(),
+                    next_metadata => next_metadata.next_incremental(),
                 };
                 request.topics = &[];
             }
@@ -62,7 +62,7 @@ fn bytes_per_partition(topics: u128, tracking: ChangeTracking) -> String {
     format!("{}.{}", tenths / 10, tenths % 10)
 }
 
-const fn partition(partition: i32) -> PartitionRequest {
+const fn partition_request(partition: i32) -> PartitionRequest {
     let mut params = FetchParams::new(0, 1 << 20);
     params.leader_epoch = Some(200);
     PartitionRequest { partition, params }

@@ -34,30 +34,30 @@ use tokio::time::sleep;
 const PARTITIONS: u32 = 4;
 const CLIENTS: usize = 2_000;
 /// The number of offset commits per client.
-const COMMITS: i64 = 10;
+const COMMITS_PER_CLIENT: i64 = 10;
 const ORDERS: TopicId = TopicId::from_u128(7);
 
 /// The coordinator call that handles a request.
-type Call = Box<dyn FnOnce(&mut GroupCoordinator, RequestId, &mut GroupEnv<'_>) + Send>;
+type CoordinatorCall = Box<dyn FnOnce(&mut GroupCoordinator, RequestId, &mut GroupEnv<'_>) + Send>;
 
 /// A queued request, and the channel for its response.
 struct Request {
-    call: Call,
+    call: CoordinatorCall,
     response: oneshot::Sender<GroupAnswer>,
 }
 
 /// The task of one partition.
-struct Task {
+struct CoordinatorTask {
     groups: GroupCoordinator,
     image: ClusterImage,
     clock: SystemClock,
     /// In production, use a cryptographically secure generator, and generate the seed for
     /// `GroupConfig::with_hash_seed` with it.
     random: SeededRandom,
-    waiting: HashMap<RequestId, oneshot::Sender<GroupAnswer>>,
-    requests: u64,
+    response_senders: HashMap<RequestId, oneshot::Sender<GroupAnswer>>,
+    request_count: u64,
     /// The append in flight, with its offsets. There is at most one.
-    append: JoinSet<(GroupWriteId, Result<Range<i64>, ErrorCode>)>,
+    append_in_flight: JoinSet<(GroupWriteId, Result<Range<i64>, ErrorCode>)>,
     log: Log,
 }
 
@@ -68,7 +68,7 @@ struct Log {
     appends: u32,
 }
 
-impl Task {
+impl CoordinatorTask {
     fn call(&mut self, call: impl FnOnce(&mut GroupCoordinator, &mut GroupEnv<'_>)) {
         let mut env = GroupEnv {
             now: self.clock.monotonic(),
@@ -101,13 +101,13 @@ impl Task {
                         break;
                     }
                     for Request { call, response } in requests.drain(..) {
-                        self.requests += 1;
-                        let id = RequestId(self.requests);
-                        self.waiting.insert(id, response);
+                        self.request_count += 1;
+                        let id = RequestId(self.request_count);
+                        self.response_senders.insert(id, response);
                         self.call(|groups, env| call(groups, id, env));
                     }
                 }
-                Some(appended) = self.append.join_next() => match appended {
+                Some(appended) = self.append_in_flight.join_next() => match appended {
                     Ok((write, Ok(offsets))) => self.call(|groups, env| {
                         groups.appended(write, Ok(offsets.start), env);
                         // This log has no other replicas.
@@ -131,7 +131,8 @@ impl Task {
                 GroupEffect::Append(write) => self.append(&write),
                 GroupEffect::Answer { request, answer: response } => {
                     // The response is dropped if the client has disconnected.
-                    let _ = self.waiting.remove(&request).map(|client| client.send(response));
+                    let _ =
+                        self.response_senders.remove(&request).map(|client| client.send(response));
                 }
                 // A host that does not resolve regex subscriptions rejects them: see
                 // `TopicExpression::compiles`.
@@ -149,7 +150,7 @@ impl Task {
         };
         self.log.appends += 1;
         let offsets = first_offset..self.log.records;
-        self.append.spawn(async move {
+        self.append_in_flight.spawn(async move {
             // Simulates disk latency.
             sleep(Duration::from_millis(2)).await;
             (id, Ok(offsets))
@@ -197,14 +198,16 @@ impl Broker {
         });
         match response.await {
             // A successful commit may still have errors for individual partitions.
-            Ok(GroupAnswer::Offsets(OffsetsAnswer::Commit(Ok(refused)))) => refused.code(0),
+            Ok(GroupAnswer::Offsets(OffsetsAnswer::Commit(Ok(partition_errors)))) => {
+                partition_errors.code(0)
+            }
             Ok(GroupAnswer::Offsets(OffsetsAnswer::Commit(Err(error)))) => error.code(),
             Ok(_) => ErrorCode::UnknownServerError,
             Err(code) => code,
         }
     }
 
-    async fn committed(&self, group_id: Arc<str>) -> Result<Option<i64>, ErrorCode> {
+    async fn committed_offset(&self, group_id: Arc<str>) -> Result<Option<i64>, ErrorCode> {
         let group = Arc::clone(&group_id);
         let response = self.send_request(&group_id, move |groups, id, env| {
             let orders = OffsetToFetch { topic: "orders", topic_id: ORDERS, partition: 0 };
@@ -238,14 +241,14 @@ fn start(image: &ClusterImage) -> (Broker, Vec<JoinHandle<Log>>) {
         let leader_epoch = 0;
         coordinators.elected(partition, leader_epoch, sender);
         coordinators.loaded(partition, leader_epoch);
-        let task = Task {
+        let task = CoordinatorTask {
             groups: GroupCoordinator::new(GroupConfig::default()),
             image: image.clone(),
             clock: SystemClock::new(),
             random: SeededRandom::new(partition.into()),
-            waiting: HashMap::new(),
-            requests: 0,
-            append: JoinSet::new(),
+            response_senders: HashMap::new(),
+            request_count: 0,
+            append_in_flight: JoinSet::new(),
             log: Log::default(),
         };
         tokio::spawn(task.run(inbox))
@@ -263,17 +266,21 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let broker = Arc::new(broker);
 
     let mut clients = JoinSet::new();
-    for number in 0..CLIENTS {
-        let (broker, group_id) = (Arc::clone(&broker), Arc::from(format!("group-{number}")));
+    for client_index in 0..CLIENTS {
+        let (broker, group_id) = (Arc::clone(&broker), Arc::from(format!("group-{client_index}")));
         clients.spawn(async move {
-            for offset in 1..=COMMITS {
+            for offset in 1..=COMMITS_PER_CLIENT {
                 assert_eq!(broker.commit(Arc::clone(&group_id), offset).await, ErrorCode::None);
             }
-            broker.committed(group_id).await
+            broker.committed_offset(group_id).await
         });
     }
     for read in clients.join_all().await {
-        assert_eq!(read, Ok(Some(COMMITS)), "each client reads what it has committed last");
+        assert_eq!(
+            read,
+            Ok(Some(COMMITS_PER_CLIENT)),
+            "each client reads what it has committed last"
+        );
     }
 
     // A transaction marker is a separate write.
@@ -292,7 +299,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         appends += log.appends;
     }
     println!("{records} records of {CLIENTS} clients became {appends} appends");
-    assert_eq!(records, i64::try_from(CLIENTS)? * COMMITS + 1);
+    assert_eq!(records, i64::try_from(CLIENTS)? * COMMITS_PER_CLIENT + 1);
     assert!(i64::from(appends) * 10 < records, "commits share appends");
     Ok(())
 }

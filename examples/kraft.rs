@@ -37,7 +37,7 @@ struct Node {
     random: SeededRandom,
     log: Vec<LogBatch>,
     /// The records that its state machine has applied.
-    applied: Vec<String>,
+    applied_records: Vec<String>,
     is_partitioned: bool,
 }
 
@@ -58,8 +58,8 @@ struct Quorum {
     nodes: BTreeMap<i32, Node>,
     messages: VecDeque<Message>,
     /// The sender and correlation id of each request that awaits a replica's response.
-    awaiting: BTreeMap<u64, (i32, Correlation)>,
-    requests: u64,
+    pending_requests: BTreeMap<u64, (i32, Correlation)>,
+    request_count: u64,
     now: Monotonic,
 }
 
@@ -71,19 +71,19 @@ fn main() -> Result<(), Box<dyn Error>> {
     println!("{:<30} {:<25} {:<25} node 3", "what happens", "node 1", "node 2");
     println!("{}", "-".repeat(107));
     quorum.run(3_000, "an election");
-    let first = quorum.leader().ok_or("there is no leader")?;
-    quorum.append(first, "a")?;
+    let first_leader = quorum.leader().ok_or("there is no leader")?;
+    quorum.append(first_leader, "a")?;
     quorum.run(1_000, "a record: a");
 
-    quorum.set_partitioned(first, true);
-    quorum.append(first, "b")?;
+    quorum.set_partitioned(first_leader, true);
+    quorum.append(first_leader, "b")?;
     quorum.run(5_000, "the leader is cut off, takes b");
-    let second = quorum.leader().ok_or("there is no leader")?;
-    quorum.append(second, "c")?;
+    let second_leader = quorum.leader().ok_or("there is no leader")?;
+    quorum.append(second_leader, "c")?;
     quorum.run(1_000, "the next one takes c");
-    quorum.set_partitioned(first, false);
+    quorum.set_partitioned(first_leader, false);
     quorum.run(2_000, "the first one is back");
-    let is_equal = quorum.nodes.values().all(|node| node.applied == ["a", "c"]);
+    let is_equal = quorum.nodes.values().all(|node| node.applied_records == ["a", "c"]);
     println!("{}\nall have a and c: {is_equal}", "-".repeat(107));
     Ok(())
 }
@@ -110,12 +110,18 @@ impl Node {
         let storage = Storage { election: None, log: LogIndex::new(), control };
         let mut random = SeededRandom::new(id.unsigned_abs().into());
         let replica = Replica::start(config, storage, &mut random, now)?;
-        Ok(Self { replica, random, log: Vec::new(), applied: Vec::new(), is_partitioned: false })
+        Ok(Self {
+            replica,
+            random,
+            log: Vec::new(),
+            applied_records: Vec::new(),
+            is_partitioned: false,
+        })
     }
 
     /// Executes an effect on the log or the state machine. `Quorum` executes `Send` and `Reply`.
     fn execute_effect(&mut self, effect: ReplicaEffect, now: Monotonic) {
-        let Self { replica, random, log, applied, .. } = self;
+        let Self { replica, random, log, applied_records, .. } = self;
         match effect {
             ReplicaEffect::Append(batch) => log.push(batch),
             // A real host calls `flushed` after an fsync.
@@ -129,7 +135,7 @@ impl Node {
                 for batch in log.iter().filter(|it| it.base_offset >= from && it.last_offset < to) {
                     if let BatchContent::Records(records) = &batch.content {
                         let string = |record| String::from_utf8_lossy(record).into_owned();
-                        applied.extend(records.iter().map(|record| string(record)));
+                        applied_records.extend(records.iter().map(|record| string(record)));
                     }
                 }
                 replica.applied(to, random, now);
@@ -154,8 +160,8 @@ impl Quorum {
     fn new() -> Result<Self, Box<dyn Error>> {
         let now = Monotonic::from_millis(0);
         let nodes: Result<_, _> = (1..=3).map(|id| Ok((id, Node::start(id, now)?))).collect();
-        let (messages, awaiting) = (VecDeque::new(), BTreeMap::new());
-        nodes.map(|nodes| Self { nodes, messages, awaiting, requests: 0, now })
+        let (messages, pending_requests) = (VecDeque::new(), BTreeMap::new());
+        nodes.map(|nodes| Self { nodes, messages, pending_requests, request_count: 0, now })
     }
 
     /// Returns the leader that the other nodes can reach.
@@ -191,10 +197,13 @@ impl Quorum {
             }
         }
         print!("{event:<30}");
-        for Node { replica, applied, .. } in self.nodes.values() {
+        for Node { replica, applied_records, .. } in self.nodes.values() {
             let (role, epoch) = (replica.role(), replica.epoch());
             let end = replica.log().end_offset();
-            print!(" {:<25}", format!("{role:?} {epoch}, log {end}: {}", applied.join(" ")));
+            print!(
+                " {:<25}",
+                format!("{role:?} {epoch}, log {end}: {}", applied_records.join(" "))
+            );
         }
         println!();
     }
@@ -211,7 +220,7 @@ impl Quorum {
                         self.messages.push_back(message);
                     }
                     ReplicaEffect::Reply { request, reply } => {
-                        if let Some((to, correlation)) = self.awaiting.remove(&request.0) {
+                        if let Some((to, correlation)) = self.pending_requests.remove(&request.0) {
                             let content = Content::Response(response(node, reply));
                             self.messages.push_back(Message { from: id, to, correlation, content });
                         }
@@ -230,11 +239,11 @@ impl Quorum {
         let Message { from, to, correlation, content } = message;
         let is_reachable = |id| self.nodes.get(id).is_some_and(|node| !node.is_partitioned);
         let is_lost = ![from, to].iter().all(is_reachable);
-        let broken = Response::Failed(ErrorCode::BrokerNotAvailable);
+        let connection_error = Response::Failed(ErrorCode::BrokerNotAvailable);
         match content {
             // The node that sent the request sees its connection break.
-            Content::Request(_) if is_lost => self.respond(from, correlation, broken),
-            Content::Response(_) if is_lost => self.respond(to, correlation, broken),
+            Content::Request(_) if is_lost => self.respond(from, correlation, connection_error),
+            Content::Response(_) if is_lost => self.respond(to, correlation, connection_error),
             Content::Request(request) => self.deliver_request(from, to, correlation, &request),
             Content::Response(response) => self.respond(to, correlation, response),
         }
@@ -250,9 +259,9 @@ impl Quorum {
     /// Passes a request to a replica, which responds at once or later.
     fn deliver_request(&mut self, from: i32, to: i32, correlation: Correlation, request: &Request) {
         let Some(Node { replica, random, log, .. }) = self.nodes.get_mut(&to) else { return };
-        let (id, now) = (RequestId(self.requests), self.now);
-        self.requests += 1;
-        self.awaiting.insert(id.0, (from, correlation));
+        let (id, now) = (RequestId(self.request_count), self.now);
+        self.request_count += 1;
+        self.pending_requests.insert(id.0, (from, correlation));
         // Use the latest API versions, which have all fields.
         let header = |version| RequestHeader {
             cluster_id: Some("cluster"),
@@ -277,7 +286,7 @@ impl Quorum {
             }
             // This example sends no `FetchSnapshot` and no voter changes.
             _ => {
-                self.awaiting.remove(&id.0);
+                self.pending_requests.remove(&id.0);
                 let response = Response::Failed(ErrorCode::UnsupportedVersion);
                 return self.respond(from, correlation, response);
             }

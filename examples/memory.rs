@@ -41,7 +41,8 @@ use std::time::{Duration, Instant};
 const PARTITIONS: i32 = 3;
 /// The API key, minimum version and maximum version of `Produce`, `Fetch`, `ListOffsets`,
 /// `Metadata`, `ApiVersions` and `InitProducerId`.
-const APIS: [[i16; 3]; 6] = [[0, 3, 12], [1, 4, 17], [2, 1, 9], [3, 0, 12], [18, 0, 4], [22, 0, 4]];
+const API_VERSIONS: [[i16; 3]; 6] =
+    [[0, 3, 12], [1, 4, 17], [2, 1, 9], [3, 0, 12], [18, 0, 4], [22, 0, 4]];
 
 #[derive(Default)]
 struct Log {
@@ -59,7 +60,7 @@ struct Broker {
     logs: BTreeMap<(TopicName, i32), Log>,
     // [
     names: BTreeMap<TopicId, TopicName>,
-    producer_ids: i64,
+    producer_count: i64,
     clock: SystemClock,
     sessions: FetchCache,
     /// Generates session ids. In production, use a generator that clients cannot predict.
@@ -73,17 +74,17 @@ impl Broker {
         let log = log.ok_or(ErrorCode::UnknownTopicOrPartition)?;
         let base_offset = log.end;
         // [
-        let read = RecordBatch::read(batch).and_then(|batch| {
+        let incoming = RecordBatch::read(batch).and_then(|batch| {
             batch.check_from_client()?;
             batch.producer_batch_at(base_offset)
         });
-        let read = read.map_err(|error| error.code())?;
+        let incoming = incoming.map_err(|error| error.code())?;
         let mut append = log.producers.append(Origin::Client);
-        match append.push(&read).map_err(|error| error.code())? {
-            ProducerVerdict::Duplicate(known) => return Ok(known.first_offset()),
+        match append.push(&incoming).map_err(|error| error.code())? {
+            ProducerVerdict::Duplicate(original) => return Ok(original.first_offset()),
             _ => append.commit(SystemClock::new().timestamp()),
         }
-        log.end = read.last_offset + 1;
+        log.end = incoming.last_offset + 1;
         // ]
         let stored = [&base_offset.to_be_bytes(), batch.get(8..).unwrap_or_default()].concat();
         log.batches.insert(log.end, stored.into());
@@ -134,8 +135,8 @@ impl Broker {
                 self.logs.entry((topic.clone(), partition)).or_default();
             }
             // [
-            let known = self.names.iter().find(|(_, name)| **name == topic).map(|(&id, _)| id);
-            let id = known.unwrap_or_else(|| TopicId::from_u128(self.names.len() as u128 + 1));
+            let known_id = self.names.iter().find(|(_, name)| **name == topic).map(|(&id, _)| id);
+            let id = known_id.unwrap_or_else(|| TopicId::from_u128(self.names.len() as u128 + 1));
             self.names.insert(id, topic);
             // ]
             let partitions = (0..PARTITIONS).map(|partition| {
@@ -162,9 +163,9 @@ impl Broker {
 }
 
 /// The broker behind its lock, and a condition variable that signals appends.
-type Shared = (Mutex<Broker>, Condvar);
+type SharedBroker = (Mutex<Broker>, Condvar);
 
-fn fetch(shared: &Shared, request: &FetchRequest, version: i16) -> FetchResponse {
+fn fetch(shared: &SharedBroker, request: &FetchRequest, version: i16) -> FetchResponse {
     let deadline =
         Instant::now() + Duration::from_millis(request.max_wait_ms.max(0).unsigned_abs().into());
     let mut broker = shared.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -178,14 +179,14 @@ fn fetch(shared: &Shared, request: &FetchRequest, version: i16) -> FetchResponse
     loop {
         // [
         let Broker { sessions, logs, .. } = &mut *broker;
-        let (mut reads, mut found, mut size) = (Vec::new(), Vec::new(), 0);
+        let (mut reads, mut fetched, mut size) = (Vec::new(), Vec::new(), 0);
         for requested in sessions.visit(&context) {
             let data = PartitionData::default().with_partition_index(requested.partition);
             let topic = requested.topic.cloned().unwrap_or_else(|| name(""));
             let Some(log) = logs.get(&(topic.clone(), requested.partition)) else {
                 let error = ErrorCode::UnknownTopicOrPartition;
                 reads.push(PartitionRead::failed(requested.slot, error));
-                found.push((requested.topic_id, topic, data.with_error_code(error.code())));
+                fetched.push((requested.topic_id, topic, data.with_error_code(error.code())));
                 continue;
             };
             let records = log.batches.range(requested.params.fetch_offset + 1..).next();
@@ -194,12 +195,13 @@ fn fetch(shared: &Shared, request: &FetchRequest, version: i16) -> FetchResponse
             let read = PartitionRead::new(requested.slot, log.end, 0);
             reads.push(read.with_records(records.len().try_into().unwrap_or(u32::MAX)));
             let data = data.with_high_watermark(log.end).with_last_stable_offset(log.end);
-            found.push((requested.topic_id, topic, data.with_records(Some(records))));
+            fetched.push((requested.topic_id, topic, data.with_records(Some(records))));
         }
         // ]
-        let left = deadline.saturating_duration_since(Instant::now());
-        if size < usize::try_from(request.min_bytes).unwrap_or(0) && !left.is_zero() {
-            broker = shared.1.wait_timeout(broker, left).unwrap_or_else(PoisonError::into_inner).0;
+        let time_left = deadline.saturating_duration_since(Instant::now());
+        if size < usize::try_from(request.min_bytes).unwrap_or(0) && !time_left.is_zero() {
+            broker =
+                shared.1.wait_timeout(broker, time_left).unwrap_or_else(PoisonError::into_inner).0;
             continue;
         }
         // [
@@ -207,7 +209,7 @@ fn fetch(shared: &Shared, request: &FetchRequest, version: i16) -> FetchResponse
         let random = random.get_or_insert_with(|| SeededRandom::new(1));
         let result = sessions.finish(context, &mut reads, random, clock.monotonic());
         let mut response = ResponseBuilder::of(version, &result);
-        for (read, (id, topic, data)) in reads.iter().zip(found) {
+        for (read, (id, topic, data)) in reads.iter().zip(fetched) {
             if read.is_included() {
                 response.push(id, &topic, data);
             }
@@ -217,7 +219,7 @@ fn fetch(shared: &Shared, request: &FetchRequest, version: i16) -> FetchResponse
     }
 }
 
-fn respond(shared: &Shared, request: RequestKind, version: i16) -> Option<ResponseKind> {
+fn respond(shared: &SharedBroker, request: RequestKind, version: i16) -> Option<ResponseKind> {
     let broker = || shared.0.lock().unwrap_or_else(PoisonError::into_inner);
     Some(match request {
         RequestKind::Produce(request) => {
@@ -235,13 +237,15 @@ fn respond(shared: &Shared, request: RequestKind, version: i16) -> Option<Respon
                     .with_min_version(first)
                     .with_max_version(last)
             };
-            ApiVersionsResponse::default().with_api_keys(APIS.iter().map(api).collect()).into()
+            ApiVersionsResponse::default()
+                .with_api_keys(API_VERSIONS.iter().map(api).collect())
+                .into()
         }
         // [
         RequestKind::InitProducerId(_) => {
             let mut broker = broker();
-            broker.producer_ids += 1;
-            InitProducerIdResponse::default().with_producer_id(broker.producer_ids.into()).into()
+            broker.producer_count += 1;
+            InitProducerIdResponse::default().with_producer_id(broker.producer_count.into()).into()
         }
         // ]
         _ => return None,
@@ -249,7 +253,7 @@ fn respond(shared: &Shared, request: RequestKind, version: i16) -> Option<Respon
 }
 
 /// Handles one request after the other, until the client disconnects or sends an invalid one.
-fn serve(shared: &Shared, mut client: TcpStream) -> Result<(), Box<dyn Error>> {
+fn serve(shared: &SharedBroker, mut client: TcpStream) -> Result<(), Box<dyn Error>> {
     loop {
         let mut length = [0; 4];
         client.read_exact(&mut length)?;

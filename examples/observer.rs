@@ -17,11 +17,11 @@ use kafka_coordination::{Clock, ErrorCode, SeededRandom, SystemClock};
 use std::io::{Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 
-type Failure = Box<dyn core::error::Error>;
+type BoxError = Box<dyn core::error::Error>;
 
-const TIMEOUT: core::time::Duration = core::time::Duration::from_secs(2);
+const SOCKET_TIMEOUT: core::time::Duration = core::time::Duration::from_secs(2);
 
-fn main() -> Result<(), Failure> {
+fn main() -> Result<(), BoxError> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let [cluster_id, controllers] = arguments.as_slice() else {
         return Err("usage: observer CLUSTER_ID HOST:PORT[,HOST:PORT...]".into());
@@ -63,7 +63,7 @@ fn main() -> Result<(), Failure> {
         let mut faults = Vec::new();
         match effect {
             ReplicaEffect::Send { correlation, to, request } => {
-                let response = call(&mut connection, &to, &request, replica.config())
+                let response = send_request(&mut connection, &to, &request, replica.config())
                     .unwrap_or_else(|error| {
                         eprintln!("{}:{}: {error}", to.host, to.port);
                         Response::Failed(ErrorCode::BrokerNotAvailable)
@@ -111,12 +111,12 @@ fn main() -> Result<(), Failure> {
             eprintln!("{fault}");
         }
         if let Some(update) = loader.publish() {
-            print(&update);
+            print_update(&update);
         }
     }
 }
 
-fn print(update: &ImageUpdate) {
+fn print_update(update: &ImageUpdate) {
     let (image, topics) = (update.image(), update.topics());
     if update.has_feature_changes() {
         println!("features {:?}", image.features().collect::<Vec<_>>());
@@ -146,32 +146,32 @@ fn print(update: &ImageUpdate) {
 
 /// Sends a request, reusing the open connection if it is to the same node. An error closes the
 /// connection.
-fn call(
+fn send_request(
     connection: &mut Option<(Node, TcpStream, PeerVersions)>,
     to: &Node,
     request: &Request,
     config: &ReplicaConfig,
-) -> Result<Response, Failure> {
+) -> Result<Response, BoxError> {
     let sender = RequestSender { cluster_id: &config.cluster_id, client_id: "observer" };
-    let open = connection.take().filter(|(node, ..)| node == to);
-    let (node, mut stream, versions) = if let Some(open) = open {
-        open
+    let open_connection = connection.take().filter(|(node, ..)| node == to);
+    let (node, mut stream, versions) = if let Some(open_connection) = open_connection {
+        open_connection
     } else {
         let address = (to.host.as_str(), to.port).to_socket_addrs()?.next().ok_or("no address")?;
-        let mut stream = TcpStream::connect_timeout(&address, TIMEOUT)?;
-        stream.set_read_timeout(Some(TIMEOUT))?;
-        let (sent, bytes) =
+        let mut stream = TcpStream::connect_timeout(&address, SOCKET_TIMEOUT)?;
+        stream.set_read_timeout(Some(SOCKET_TIMEOUT))?;
+        let (sent_request, bytes) =
             encode_request(&Request::ApiVersions, &sender, &PeerVersions::default(), 0)?;
-        let (_, versions) = PeerVersions::decode(sent, exchange(&mut stream, &bytes)?)?;
+        let (_, versions) = PeerVersions::decode(sent_request, exchange(&mut stream, &bytes)?)?;
         (to.clone(), stream, versions)
     };
-    let (sent, bytes) = encode_request(request, &sender, &versions, 0)?;
-    let response = decode_answer(sent, exchange(&mut stream, &bytes)?, &config.listener)?;
+    let (sent_request, bytes) = encode_request(request, &sender, &versions, 0)?;
+    let response = decode_answer(sent_request, exchange(&mut stream, &bytes)?, &config.listener)?;
     *connection = Some((node, stream, versions));
     Ok(response)
 }
 
-fn exchange(stream: &mut TcpStream, request: &[u8]) -> Result<Bytes, Failure> {
+fn exchange(stream: &mut TcpStream, request: &[u8]) -> Result<Bytes, BoxError> {
     stream.write_all(&[&u32::try_from(request.len())?.to_be_bytes(), request].concat())?;
     let (mut length, mut response) = ([0; 4], Vec::new());
     stream.read_exact(&mut length)?;

@@ -32,8 +32,8 @@ struct Disk {
 
 struct Log {
     disk: Disk,
-    states: ProducerStates,
-    end: i64,
+    producer_states: ProducerStates,
+    end_offset: i64,
 }
 
 fn main() -> Result<(), Box<dyn Error>> {
@@ -57,21 +57,22 @@ impl Log {
     /// Rebuilds the producer state.
     fn open(disk: Disk) -> Result<Self, Box<dyn Error>> {
         let batches = disk.segments.values().flatten();
-        let end = batches.map(|batch| batch.last_offset + 1).max().unwrap_or(0);
-        let states = ProducerStates::new(ProducerConfig::default());
-        let mut log = Self { disk, states, end };
+        let end_offset = batches.map(|batch| batch.last_offset + 1).max().unwrap_or(0);
+        let producer_states = ProducerStates::new(ProducerConfig::default());
+        let mut log = Self { disk, producer_states, end_offset };
         log.disk.segments.entry(0).or_default();
 
         let segments: Vec<i64> = log.disk.segments.keys().copied().collect();
-        log.states.list_snapshots(log.disk.snapshots.keys().copied());
-        for offset in log.states.forget_stray_snapshots(segments.iter().copied()) {
+        log.producer_states.list_snapshots(log.disk.snapshots.keys().copied());
+        for offset in log.producer_states.forget_stray_snapshots(segments.iter().copied()) {
             log.disk.snapshots.remove(&offset);
         }
         // A snapshot has only the last batch of each producer. Loading the second newest snapshot
         // and replaying the log from there restores more batches.
-        let (missing, from) = (MissingSnapshots::Scan, ReloadFrom::OneBefore);
-        let mut rebuild = log.states.rebuild(segments, 0, end, missing, from);
-        while let Some(step) = rebuild.next_step(&mut log.states) {
+        let (missing_snapshots, from) = (MissingSnapshots::Scan, ReloadFrom::OneBefore);
+        let mut rebuild =
+            log.producer_states.rebuild(segments, 0, end_offset, missing_snapshots, from);
+        while let Some(step) = rebuild.next_step(&mut log.producer_states) {
             println!("{step:?}");
             log.execute_step(step)?;
         }
@@ -87,17 +88,17 @@ impl Log {
                 let bytes = self.disk.snapshots.get(&offset).ok_or("a file is missing")?;
                 // To survive a corrupt snapshot, remove it from the producer state on an error, and
                 // delete the file.
-                self.states.load_snapshot(offset, Snapshot::parse(bytes)?.iter(), NOW)?;
+                self.producer_states.load_snapshot(offset, Snapshot::parse(bytes)?.iter(), NOW)?;
             }
             RebuildStep::Write(offset) => self.write_snapshot(offset),
             RebuildStep::Replay { segment, from, until } => {
                 let batches = self.disk.segments.get(&segment).into_iter().flatten();
                 for batch in batches.filter(|it| it.base_offset >= from && it.last_offset < until) {
-                    let mut append = self.states.begin(Origin::Replication);
-                    let _never_a_duplicate = self.states.push(&mut append, batch)?;
-                    self.states.commit(append, NOW)?;
-                    while self.states.next_completed().is_some() {
-                        self.states.confirm_completed();
+                    let mut append = self.producer_states.begin(Origin::Replication);
+                    let _never_a_duplicate = self.producer_states.push(&mut append, batch)?;
+                    self.producer_states.commit(append, NOW)?;
+                    while self.producer_states.next_completed().is_some() {
+                        self.producer_states.confirm_completed();
                     }
                 }
             }
@@ -108,16 +109,16 @@ impl Log {
 
     fn write_snapshot(&mut self, offset: i64) {
         let mut bytes = Vec::new();
-        self.states.encode_snapshot(&mut bytes);
+        self.producer_states.encode_snapshot(&mut bytes);
         self.disk.snapshots.insert(offset, bytes);
-        self.states.snapshot_written(offset);
+        self.producer_states.snapshot_written(offset);
     }
 
     /// Starts a new segment.
     fn roll(&mut self) {
-        self.disk.segments.insert(self.end, Vec::new());
-        self.states.set_map_end_offset(self.end);
-        if let Some(offset) = self.states.snapshot_due() {
+        self.disk.segments.insert(self.end_offset, Vec::new());
+        self.producer_states.set_map_end_offset(self.end_offset);
+        if let Some(offset) = self.producer_states.snapshot_due() {
             self.write_snapshot(offset);
         }
     }
@@ -125,8 +126,8 @@ impl Log {
     /// Handles a client's batch of ten records, and prints the response.
     fn produce(&mut self, event: &str, producer_id: i64, base_sequence: i32) {
         match self.append(producer_id, base_sequence) {
-            Ok((ProducerVerdict::Duplicate(known), _)) => {
-                println!("{event:<38} known, at offset {}", known.first_offset());
+            Ok((ProducerVerdict::Duplicate(original), _)) => {
+                println!("{event:<38} known, at offset {}", original.first_offset());
             }
             Ok((_, offset)) => println!("{event:<38} written at offset {offset}"),
             Err(error) => println!("{event:<38} {}: {error}", error.code()),
@@ -139,7 +140,7 @@ impl Log {
         base_sequence: i32,
     ) -> Result<(ProducerVerdict, i64), ProducerAppendError> {
         let content = Content::Data { base_sequence, max_timestamp: NOW, is_transactional: false };
-        let (base_offset, last_offset) = (self.end, self.end + 9);
+        let (base_offset, last_offset) = (self.end_offset, self.end_offset + 9);
         let batch = ProducerBatch {
             producer_id,
             producer_epoch: 0,
@@ -148,14 +149,16 @@ impl Log {
             content,
             position: None,
         };
-        let mut append = self.states.begin(Origin::Client);
-        let verdict = self.states.push(&mut append, &batch)?;
+        let mut append = self.producer_states.begin(Origin::Client);
+        let verdict = self.producer_states.push(&mut append, &batch)?;
         if !matches!(verdict, ProducerVerdict::Duplicate(_)) {
             if let Some(mut segment) = self.disk.segments.last_entry() {
                 segment.get_mut().push(batch);
             }
-            self.end = batch.last_offset + 1;
-            self.states.commit(append, NOW).map_err(|_| ProducerAppendError::Superseded)?;
+            self.end_offset = batch.last_offset + 1;
+            self.producer_states
+                .commit(append, NOW)
+                .map_err(|_| ProducerAppendError::Superseded)?;
         }
         Ok((verdict, base_offset))
     }

@@ -31,13 +31,13 @@ use std::collections::BTreeMap;
 type Result<T = (), E = Box<dyn Error>> = core::result::Result<T, E>;
 
 const ORDERS: TopicId = TopicId::from_u128(7);
-const FIRST: TopicIdPartition = TopicIdPartition::new(ORDERS, 0);
+const FIRST_PARTITION: TopicIdPartition = TopicIdPartition::new(ORDERS, 0);
 const PARTITIONS: i32 = 1_000;
-const VERSION: i16 = 18;
+const FETCH_VERSION: i16 = 18;
 const BROKER_EPOCH: i64 = 1;
 /// Nothing in this example takes long enough to reach a deadline.
 const NOW: Monotonic = Monotonic::from_millis(0);
-const TIME: Timestamp = Timestamp::from_millis(1_700_000_000_000);
+const WALL_CLOCK_TIME: Timestamp = Timestamp::from_millis(1_700_000_000_000);
 
 fn main() -> Result {
     let (mut one, mut two) = (Broker::new(1)?, Broker::new(2)?);
@@ -72,7 +72,8 @@ fn main() -> Result {
         one.fetch_from(&mut two)?;
     }
 
-    let [first, second] = [&one, &two].map(|it| it.logs.get(&FIRST).map(|(_, storage)| storage));
+    let [first, second] =
+        [&one, &two].map(|it| it.logs.get(&FIRST_PARTITION).map(|(_, storage)| storage));
     assert_eq!(first, second);
     println!("The logs are equal.");
     Ok(())
@@ -85,7 +86,7 @@ fn publish<'a>(
 ) -> Result<ImageUpdate> {
     let values = records.into_iter().map(|record| record.to_bytes(0));
     let (values, mut batch) = (values.collect::<Result<Vec<_>, _>>()?, Vec::new());
-    encode_data_batch(loader.next_offset(), 1, TIME, values, &mut batch)?;
+    encode_data_batch(loader.next_offset(), 1, WALL_CLOCK_TIME, values, &mut batch)?;
     loader.load_batches(&batch)?;
     Ok(loader.publish().ok_or("nothing new")?)
 }
@@ -146,12 +147,16 @@ impl Broker {
 
     /// Appends one record with `acks=all`.
     fn produce(&mut self, request: RequestId, value: &str) -> Result {
-        let records = encode_records(BatchHeader::new(TIME), [(&b""[..], Some(value.as_bytes()))])?;
-        let batch = LogValidator::default().validate(&records, 12, TIME, &mut |_, _| None)?;
-        let (log, storage) = self.logs.get_mut(&FIRST).ok_or("no log")?;
+        let records = encode_records(
+            BatchHeader::new(WALL_CLOCK_TIME),
+            [(&b""[..], Some(value.as_bytes()))],
+        )?;
+        let batch =
+            LogValidator::default().validate(&records, 12, WALL_CLOCK_TIME, &mut |_, _| None)?;
+        let (log, storage) = self.logs.get_mut(&FIRST_PARTITION).ok_or("no log")?;
         let append =
             self.replication.begin_append(log, Acks::All { request, timeout_ms: 30_000 })?;
-        let appended = log.append(&batch, None, TIME, |batch| {
+        let appended = log.append(&batch, None, WALL_CLOCK_TIME, |batch| {
             storage.0.insert(batch.offsets().end - 1, batch.parts().concat());
             Ok(())
         })?;
@@ -163,16 +168,17 @@ impl Broker {
     fn fetch_from(&mut self, leader: &mut Self) -> Result {
         let replication = &mut self.replication;
         let (mut fetch, request) =
-            replica_fetch_request(replication, leader.id, VERSION, NOW).ok_or("none ready")?;
-        let listed: usize = request.topics.iter().map(|topic| topic.partitions.len()).sum();
-        print!("  broker {} lists {listed} partitions, ", self.id);
+            replica_fetch_request(replication, leader.id, FETCH_VERSION, NOW)
+                .ok_or("none ready")?;
+        let listed_count: usize = request.topics.iter().map(|topic| topic.partitions.len()).sum();
+        print!("  broker {} lists {listed_count} partitions, ", self.id);
         let response = leader.serve(&request)?;
-        if replica_fetch_response(replication, &mut fetch, &response, VERSION) {
+        if replica_fetch_response(replication, &mut fetch, &response, FETCH_VERSION) {
             for (id, records) in fetched_partitions(&response) {
                 let Some((log, storage)) = self.logs.get_mut(&id) else { continue };
                 if let Some(update) = replication.handle_fetched(&fetch, log, &records, NOW) {
                     println!("  the follower executes {:?}", update.operation());
-                    let updated = log.update(update, storage, TIME);
+                    let updated = log.update(update, storage, WALL_CLOCK_TIME);
                     replication.log_updated(updated, log, NOW).map_err(ErrorCode::name)?;
                 }
             }
@@ -183,9 +189,9 @@ impl Broker {
 
     /// The leader's side of one fetch. It neither waits for records nor limits their size.
     fn serve(&mut self, request: &FetchRequest) -> Result<FetchResponse> {
-        let mut origin = fetch_origin(request, VERSION);
+        let mut origin = fetch_origin(request, FETCH_VERSION);
         let sender = FetchSender { profile: origin.profile(), principal: 0 };
-        let context = with_request(request, VERSION, sender, |request| {
+        let context = with_request(request, FETCH_VERSION, sender, |request| {
             self.cache.begin(request, &self.image, NOW)
         });
         let (mut reads, mut partitions) = (Vec::new(), Vec::new());
@@ -205,8 +211,8 @@ impl Broker {
         self.replication.finish_read(&mut origin, NOW);
         println!("broker {} reads {}", self.id, reads.len());
 
-        let head = self.cache.finish(context, &mut reads, &mut self.random, NOW);
-        let mut response = ResponseBuilder::of(VERSION, &head);
+        let top_level_fields = self.cache.finish(context, &mut reads, &mut self.random, NOW);
+        let mut response = ResponseBuilder::of(FETCH_VERSION, &top_level_fields);
         for (read, (topic_id, data)) in reads.iter().zip(partitions) {
             if read.is_included() {
                 response.push(topic_id, "", data);

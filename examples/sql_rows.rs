@@ -31,7 +31,7 @@ const SCHEMA: &str = "
 
 /// A produced batch: the header fields, and records that are never parsed.
 #[derive(Clone, Copy, Debug)]
-struct Produce {
+struct ProduceRequest {
     producer_id: i64,
     producer_epoch: i16,
     base_sequence: i32,
@@ -49,7 +49,11 @@ enum ProduceResult {
 }
 
 /// Appends a batch in its own database transaction.
-fn append(database: &mut Connection, log: i64, batch: &Produce) -> rusqlite::Result<ProduceResult> {
+fn append(
+    database: &mut Connection,
+    log: i64,
+    batch: &ProduceRequest,
+) -> rusqlite::Result<ProduceResult> {
     let transaction = database.transaction()?;
     let response = append_within(&transaction, log, batch)?;
     transaction.commit()?;
@@ -60,7 +64,7 @@ fn append(database: &mut Connection, log: i64, batch: &Produce) -> rusqlite::Res
 fn append_within(
     transaction: &Transaction<'_>,
     log: i64,
-    produce: &Produce,
+    produce: &ProduceRequest,
 ) -> rusqlite::Result<ProduceResult> {
     let base_offset = log_end_offset(transaction, log)?;
     let batch = ProducerBatch {
@@ -81,8 +85,8 @@ fn append_within(
         Err(error) => return Ok(ProduceResult::Refused(error)),
     };
     match verdict {
-        ProducerVerdict::Duplicate(known) => {
-            return Ok(ProduceResult::WrittenBefore { base_offset: known.first_offset() });
+        ProducerVerdict::Duplicate(original) => {
+            return Ok(ProduceResult::WrittenBefore { base_offset: original.first_offset() });
         }
         ProducerVerdict::NoProducer => {}
         ProducerVerdict::New => {
@@ -133,11 +137,11 @@ fn write_producer(
     Ok(())
 }
 
-/// Removes producers that have no open transaction and have not written after the time `last`.
-fn expire(database: &Connection, last: Timestamp) -> rusqlite::Result<usize> {
+/// Removes producers that have no open transaction and have not written after the time `cutoff`.
+fn expire(database: &Connection, cutoff: Timestamp) -> rusqlite::Result<usize> {
     database.execute(
         "DELETE FROM producer WHERE last_timestamp <= ? AND transaction_offset IS NULL",
-        [last.as_millis()],
+        [cutoff.as_millis()],
     )
 }
 
@@ -156,9 +160,9 @@ fn open(path: &Path) -> rusqlite::Result<Connection> {
 }
 
 /// A temporary database file.
-struct File(PathBuf);
+struct TempDatabase(PathBuf);
 
-impl File {
+impl TempDatabase {
     fn new(name: &str) -> Self {
         let name = format!("kafka-coordination-{name}-{}.sqlite", std::process::id());
         let file = Self(std::env::temp_dir().join(name));
@@ -176,7 +180,7 @@ impl File {
     }
 }
 
-impl Drop for File {
+impl Drop for TempDatabase {
     fn drop(&mut self) {
         self.remove();
     }
@@ -184,9 +188,9 @@ impl Drop for File {
 
 fn main() -> rusqlite::Result<()> {
     const LOG: i64 = 1;
-    let file = File::new("sql-rows");
+    let file = TempDatabase::new("sql-rows");
     let mut database = open(&file.0)?;
-    let batch = |base_sequence, records| Produce {
+    let batch = |base_sequence, records| ProduceRequest {
         producer_id: 7,
         producer_epoch: 0,
         base_sequence,
@@ -223,9 +227,16 @@ mod tests {
 
     const LOG: i64 = 1;
 
-    fn produce(producer_epoch: i16, base_sequence: i32, count: i32) -> Produce {
+    fn produce(producer_epoch: i16, base_sequence: i32, count: i32) -> ProduceRequest {
         let timestamp = i64::from(base_sequence);
-        Produce { producer_id: 7, producer_epoch, base_sequence, count, timestamp, records: "r" }
+        ProduceRequest {
+            producer_id: 7,
+            producer_epoch,
+            base_sequence,
+            count,
+            timestamp,
+            records: "r",
+        }
     }
 
     fn database() -> Connection {
@@ -235,13 +246,16 @@ mod tests {
     #[test]
     fn the_last_five_batches_are_duplicates_and_an_older_one_is_out_of_order() {
         let mut database = database();
-        for number in 0..7 {
-            let written = append(&mut database, LOG, &produce(0, 3 * number, 3)).unwrap();
-            assert_eq!(written, ProduceResult::Written { base_offset: i64::from(3 * number) });
+        for batch_index in 0..7 {
+            let written = append(&mut database, LOG, &produce(0, 3 * batch_index, 3)).unwrap();
+            assert_eq!(written, ProduceResult::Written { base_offset: i64::from(3 * batch_index) });
         }
-        for number in 2..7 {
-            let again = append(&mut database, LOG, &produce(0, 3 * number, 3)).unwrap();
-            assert_eq!(again, ProduceResult::WrittenBefore { base_offset: i64::from(3 * number) });
+        for batch_index in 2..7 {
+            let retried = append(&mut database, LOG, &produce(0, 3 * batch_index, 3)).unwrap();
+            assert_eq!(
+                retried,
+                ProduceResult::WrittenBefore { base_offset: i64::from(3 * batch_index) }
+            );
         }
         let old = append(&mut database, LOG, &produce(0, 3, 3)).unwrap();
         assert!(matches!(
@@ -274,7 +288,7 @@ mod tests {
 
     #[test]
     fn a_batch_lost_in_a_crash_is_appended_on_retry() {
-        let file = File::new("crash");
+        let file = TempDatabase::new("crash");
         let mut database = open(&file.0).unwrap();
         append(&mut database, LOG, &produce(0, 0, 3)).unwrap();
         let transaction = database.transaction().unwrap();
@@ -285,10 +299,10 @@ mod tests {
 
         let mut database = open(&file.0).unwrap();
         assert_eq!(read_log(&database, LOG).unwrap(), [(0, 2, "r".to_owned())]);
-        let again = append(&mut database, LOG, &produce(0, 3, 2)).unwrap();
-        assert_eq!(again, ProduceResult::Written { base_offset: 3 });
-        let known = append(&mut database, LOG, &produce(0, 0, 3)).unwrap();
-        assert_eq!(known, ProduceResult::WrittenBefore { base_offset: 0 });
+        let retried = append(&mut database, LOG, &produce(0, 3, 2)).unwrap();
+        assert_eq!(retried, ProduceResult::Written { base_offset: 3 });
+        let duplicate = append(&mut database, LOG, &produce(0, 0, 3)).unwrap();
+        assert_eq!(duplicate, ProduceResult::WrittenBefore { base_offset: 0 });
     }
 
     #[test]

@@ -52,7 +52,7 @@ fn main() {
     println!("{:<34} {:<12} {:<8} what the broker does", "what happens", "belief", "plugin");
     println!("{}", "-".repeat(100));
     let mut broker = Broker {
-        manager: manager(),
+        manager: new_manager(),
         log: Log(None),
         plugin: InMemoryPlugin::new(0),
         leader_epoch: 0,
@@ -69,7 +69,7 @@ fn main() {
     broker.push("it pushes the description");
     let (set, _) = broker.write_barrier("the log commits the barrier");
     broker.plugin.set(&set, DESCRIPTION);
-    broker.row("the plugin takes it", "");
+    broker.print_row("the plugin takes it", "");
 
     broker.crash("the broker dies before it knows");
     broker.describe("a client describes the group");
@@ -79,37 +79,37 @@ fn main() {
     let (set, groups) = broker.write_barrier("it was uncertain already");
     broker.plugin.set(&set, DESCRIPTION);
     broker.manager.set_ended(&set, Ending::Done, &groups, &mut broker.random, broker.now);
-    broker.drain("the plugin stores it");
+    broker.execute_effects("the plugin stores it");
     broker.describe("a client describes the group");
 
     if let Some(group) = &mut broker.log.0 {
         group.life = Life::Empty;
     }
     broker.observe();
-    broker.row("the member leaves", "");
+    broker.print_row("the member leaves", "");
     broker.manager.delete_groups([GROUP], &broker.log, broker.now);
-    broker.drain("an operator deletes the group");
+    broker.execute_effects("an operator deletes the group");
     println!("{}", "-".repeat(100));
     let nothing_left = broker.log.0.is_none() && broker.plugin.epoch(GROUP).is_none();
     println!("nothing is left: {nothing_left}");
     assert!(nothing_left, "the group and its description are deleted");
 }
 
-fn manager() -> TopologyManager {
+fn new_manager() -> TopologyManager {
     TopologyManager::new(TopologyConfig::default().with_plugin(Plugin::Present(Fencing::Tokens)))
 }
 
 impl Broker {
     /// Prints one row of the table.
-    fn row(&self, event: &str, action: &str) {
+    fn print_row(&self, event: &str, action: &str) {
         let belief = match self.log.0.map(|group| group.belief.stored) {
             None => String::from("no group"),
             Some(StoredEpoch::None) => String::from("nothing"),
             Some(StoredEpoch::Uncertain) => String::from("uncertain"),
             Some(StoredEpoch::Held(epoch)) => format!("holds {}", epoch.get()),
         };
-        let held = self.plugin.epoch(GROUP).map(|epoch| epoch.get().to_string());
-        let plugin = held.as_deref().unwrap_or("-");
+        let plugin_epoch = self.plugin.epoch(GROUP).map(|epoch| epoch.get().to_string());
+        let plugin = plugin_epoch.as_deref().unwrap_or("-");
         println!("{event:<34} {belief:<12} {plugin:<8} {action}");
     }
 
@@ -125,9 +125,9 @@ impl Broker {
 
     /// Simulates a crash: a new manager loads the state from the log.
     fn crash(&mut self, event: &str) {
-        self.manager = manager();
+        self.manager = new_manager();
         self.load();
-        self.row(event, "loads the log again");
+        self.print_row(event, "loads the log again");
     }
 
     fn heartbeat(&mut self, event: &str) {
@@ -143,7 +143,10 @@ impl Broker {
         };
         let is_requested =
             self.manager.heartbeat(&heartbeat, &self.log, &mut self.random, self.now);
-        self.row(event, if is_requested { "requests the description" } else { "requests nothing" });
+        self.print_row(
+            event,
+            if is_requested { "requests the description" } else { "requests nothing" },
+        );
     }
 
     fn push(&mut self, event: &str) {
@@ -154,7 +157,7 @@ impl Broker {
             description: Description::WellFormed,
         };
         self.manager.push(&request, &self.log, &mut self.random, self.now);
-        self.row(event, "checks it, and writes the barrier first");
+        self.print_row(event, "checks it, and writes the barrier first");
     }
 
     /// Executes effects until the plugin's `set` is due, and returns that call without making it.
@@ -163,7 +166,7 @@ impl Broker {
         loop {
             match self.manager.poll_effect() {
                 Some(TopologyEffect::Set { call, .. }) => {
-                    self.row(event, "calls the plugin: set 3");
+                    self.print_row(event, "calls the plugin: set 3");
                     return (call, self.log);
                 }
                 Some(effect) => {
@@ -176,7 +179,7 @@ impl Broker {
     }
 
     /// Executes all effects.
-    fn drain(&mut self, event: &str) {
+    fn execute_effects(&mut self, event: &str) {
         let mut event = event;
         while let Some(effect) = self.manager.poll_effect() {
             self.execute_effect(event, effect);
@@ -191,16 +194,16 @@ impl Broker {
                     group.belief = write.belief;
                 }
                 self.observe();
-                self.row(event, "commits a record with this epoch");
+                self.print_row(event, "commits a record with this epoch");
                 self.manager.written(operation, Ok(()), &self.log, &mut self.random, self.now);
             }
             TopologyEffect::AwaitCommit { operation } => {
                 self.manager.written(operation, Ok(()), &self.log, &mut self.random, self.now);
             }
             TopologyEffect::Delete(call) => {
-                self.row(event, "calls the plugin: delete");
+                self.print_row(event, "calls the plugin: delete");
                 self.plugin.delete(&call);
-                self.row("the plugin deletes it", "");
+                self.print_row("the plugin deletes it", "");
                 self.manager.delete_ended(
                     &call,
                     Ending::Done,
@@ -210,7 +213,7 @@ impl Broker {
                 );
             }
             TopologyEffect::AnswerPush { result, .. } => {
-                self.row(
+                self.print_row(
                     event,
                     if result.is_ok() { "acknowledges the push" } else { "refuses the push" },
                 );
@@ -219,7 +222,7 @@ impl Broker {
                 if self.manager.may_remove(GROUP, self.log.0.as_ref()) {
                     self.log = Log(None);
                     self.observe();
-                    self.row(event, "writes the tombstones, and responds");
+                    self.print_row(event, "writes the tombstones, and responds");
                 }
             }
             other => panic!("nothing here leads to {other:?}"),
@@ -240,6 +243,6 @@ impl Broker {
                 format!("serves \"{}\"", description.copied().unwrap_or_default())
             }
         };
-        self.row(event, &response);
+        self.print_row(event, &response);
     }
 }

@@ -19,11 +19,11 @@ use kafka_coordination::{
 };
 use std::collections::BTreeMap;
 
-const ID: &str = "payments-0";
-const VERSION: TransactionVersion = TransactionVersion::V2;
+const TRANSACTIONAL_ID: &str = "payments-0";
+const TRANSACTION_VERSION: TransactionVersion = TransactionVersion::V2;
 
 /// An entry in the log of a data partition.
-enum Entry {
+enum LogEntry {
     Data(&'static str),
     /// A transaction marker: `true` for commit, `false` for abort.
     Marker(bool),
@@ -32,26 +32,26 @@ enum Entry {
 /// The broker around the coordinator. Its logs survive a crash; the coordinator does not.
 struct Broker {
     coordinator: TransactionCoordinator,
-    epoch: i32,
+    coordinator_epoch: i32,
     clock: ManualClock,
     next_producer_id: i64,
     /// The records of `__transaction_state`, each with key and value.
     state_log: Vec<(Vec<u8>, Option<Vec<u8>>)>,
-    partitions: BTreeMap<TopicPartition, Vec<Entry>>,
+    partitions: BTreeMap<TopicPartition, Vec<LogEntry>>,
     /// How many effects are executed before the crash.
-    steps_left: usize,
+    effects_until_crash: usize,
 }
 
 impl Broker {
-    fn new(steps_left: usize) -> Self {
+    fn new(effects_until_crash: usize) -> Self {
         let mut broker = Self {
             coordinator: TransactionCoordinator::new(TransactionConfig::default(), 1),
-            epoch: 1,
+            coordinator_epoch: 1,
             clock: ManualClock::new(Timestamp::from_millis(1_700_000_000_000)),
             next_producer_id: 4_000,
             state_log: Vec::new(),
             partitions: BTreeMap::new(),
-            steps_left,
+            effects_until_crash,
         };
         broker.call(TransactionCoordinator::loaded);
         broker
@@ -68,18 +68,18 @@ impl Broker {
         let env = &mut TransactionEnv {
             now: self.clock.monotonic(),
             time: self.clock.timestamp(),
-            transaction_version: VERSION,
+            transaction_version: TRANSACTION_VERSION,
             producer_id: &mut Some(Ok(self.next_producer_id)),
         };
         call(&mut self.coordinator, env);
         let mut last_response = None;
         while let Some(effect) = self.coordinator.poll_effect() {
-            if self.steps_left == 0 {
-                self.steps_left = usize::MAX;
+            if self.effects_until_crash == 0 {
+                self.effects_until_crash = usize::MAX;
                 self.restart();
                 return None;
             }
-            self.steps_left -= 1;
+            self.effects_until_crash -= 1;
             match effect {
                 TransactionEffect::Append { write, .. } => {
                     let log = &mut self.state_log;
@@ -90,7 +90,7 @@ impl Broker {
                 }
                 TransactionEffect::Mark { mark, marker, partition } => {
                     let log = self.partitions.entry(partition.clone()).or_default();
-                    log.push(Entry::Marker(marker.commit));
+                    log.push(LogEntry::Marker(marker.commit));
                     let outcome = MarkOutcome::Answered(ErrorCode::None);
                     let marked = (partition.topic.as_str(), partition.partition, outcome);
                     self.coordinator.marked(mark, [marked], env);
@@ -103,8 +103,9 @@ impl Broker {
 
     /// Replaces the coordinator with one that has a higher coordinator epoch, and loads the log.
     fn restart(&mut self) {
-        self.epoch += 1;
-        self.coordinator = TransactionCoordinator::new(TransactionConfig::default(), self.epoch);
+        self.coordinator_epoch += 1;
+        self.coordinator =
+            TransactionCoordinator::new(TransactionConfig::default(), self.coordinator_epoch);
         for (key, value) in &self.state_log {
             if let Err(error) = self.coordinator.replay(key, value.as_deref()) {
                 println!("left out: {error}");
@@ -137,7 +138,7 @@ impl Broker {
 /// The producer: it starts, writes to three partitions, and commits.
 fn produce(broker: &mut Broker) {
     let init = InitProducerId {
-        transactional_id: ID,
+        transactional_id: TRANSACTIONAL_ID,
         timeout_ms: 60_000,
         enable_two_phase_commit: false,
         keep_prepared: false,
@@ -151,46 +152,59 @@ fn produce(broker: &mut Broker) {
         TopicPartitions { topic: &orders, partitions: &[0, 1] },
         TopicPartitions { topic: &payments, partitions: &[0] },
     ];
-    let add = AddPartitions { transactional_id: ID, producer, partitions, client_version: VERSION };
+    let add = AddPartitions {
+        transactional_id: TRANSACTIONAL_ID,
+        producer,
+        partitions,
+        client_version: TRANSACTION_VERSION,
+    };
     broker.send_request(|it, env| it.add_partitions(RequestId(2), &add, env));
     for (topic, partition, data) in
         [(&orders, 0, "order 1"), (&orders, 1, "order 2"), (&payments, 0, "payment 1")]
     {
         let partition = TopicPartition::new(topic.clone(), partition);
-        broker.partitions.entry(partition).or_default().push(Entry::Data(data));
+        broker.partitions.entry(partition).or_default().push(LogEntry::Data(data));
     }
 
-    let end =
-        EndTransaction { transactional_id: ID, producer, commit: true, client_version: VERSION };
+    let end = EndTransaction {
+        transactional_id: TRANSACTIONAL_ID,
+        producer,
+        commit: true,
+        client_version: TRANSACTION_VERSION,
+    };
     broker.send_request(|it, env| it.end_transaction(RequestId(3), &end, env));
 }
 
 /// Returns the records that a `read_committed` consumer reads from all partitions.
-fn committed(broker: &Broker) -> Vec<&'static str> {
-    let mut read = Vec::new();
+fn read_committed(broker: &Broker) -> Vec<&'static str> {
+    let mut committed_records = Vec::new();
     for log in broker.partitions.values() {
-        let mut open = Vec::new();
+        let mut uncommitted = Vec::new();
         for entry in log {
             match *entry {
-                Entry::Data(data) => open.push(data),
-                Entry::Marker(true) => read.append(&mut open),
-                Entry::Marker(false) => open.clear(),
+                LogEntry::Data(data) => uncommitted.push(data),
+                LogEntry::Marker(true) => committed_records.append(&mut uncommitted),
+                LogEntry::Marker(false) => uncommitted.clear(),
             }
         }
     }
-    read
+    committed_records
 }
 
 fn main() {
     // The first run has no crash, and counts the steps.
     let mut without_crash = Broker::new(usize::MAX);
     produce(&mut without_crash);
-    let steps = usize::MAX - without_crash.steps_left;
+    let steps = usize::MAX - without_crash.effects_until_crash;
     for step in 0..steps {
         let mut broker = Broker::new(step);
         produce(&mut broker);
-        let read = committed(&broker);
-        assert_eq!(read, ["order 1", "order 2", "payment 1"]);
-        println!("crash before step {} of {steps}: committed {}", step + 1, read.join(", "));
+        let committed_records = read_committed(&broker);
+        assert_eq!(committed_records, ["order 1", "order 2", "payment 1"]);
+        println!(
+            "crash before step {} of {steps}: committed {}",
+            step + 1,
+            committed_records.join(", ")
+        );
     }
 }

@@ -29,7 +29,7 @@ macro_rules! error_codes {
         }
 
         /// All codes, in ascending order.
-        const ALL: &[ErrorCode] = &[$(ErrorCode::$variant),*];
+        const ALL_CODES: &[ErrorCode] = &[$(ErrorCode::$variant),*];
 
         impl ErrorCode {
             /// Returns the error with this code, or `None` if Kafka does not define the code. O(1).
@@ -350,7 +350,7 @@ error_codes! {
 impl ErrorCode {
     /// Iterates over all codes in ascending order, for example to build a table of counters.
     pub fn all() -> impl ExactSizeIterator<Item = Self> {
-        ALL.iter().copied()
+        ALL_CODES.iter().copied()
     }
 
     /// The numeric code on the wire.

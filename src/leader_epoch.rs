@@ -115,24 +115,26 @@ impl LeaderEpochs {
     /// Removes the epochs that start at or above `end_offset`, unless that is negative. Returns
     /// whether anything changed. O(log epochs).
     pub fn truncate_from_end(&mut self, end_offset: i64) -> bool {
-        let kept = self.entries.partition_point(|entry| entry.start_offset < end_offset);
-        let removes = end_offset >= 0 && kept < self.entries.len();
-        if removes {
-            self.entries.truncate(kept);
+        let kept_count = self.entries.partition_point(|entry| entry.start_offset < end_offset);
+        let has_changed = end_offset >= 0 && kept_count < self.entries.len();
+        if has_changed {
+            self.entries.truncate(kept_count);
         }
-        removes
+        has_changed
     }
 
     /// Removes the epochs that end at or below `start_offset`, and makes the epoch that contains
     /// `start_offset` start there. Returns whether anything changed. O(epochs).
     pub fn truncate_from_start(&mut self, start_offset: i64) -> bool {
-        let changes = self.entries.first().is_some_and(|first| first.start_offset < start_offset);
-        let started = self.entries.partition_point(|entry| entry.start_offset <= start_offset);
-        self.entries.drain(..started.saturating_sub(1));
+        let has_changed =
+            self.entries.first().is_some_and(|first| first.start_offset < start_offset);
+        let started_count =
+            self.entries.partition_point(|entry| entry.start_offset <= start_offset);
+        self.entries.drain(..started_count.saturating_sub(1));
         if let Some(first) = self.entries.first_mut() {
             first.start_offset = first.start_offset.max(start_offset);
         }
-        changes
+        has_changed
     }
 
     /// Removes all epochs.
@@ -152,8 +154,8 @@ impl LeaderEpochs {
 
     /// The epoch that contains `offset`. O(log epochs).
     pub fn epoch_for_offset(&self, offset: i64) -> Option<i32> {
-        let started = self.entries.partition_point(|entry| entry.start_offset <= offset);
-        Some(self.entries.get(started.checked_sub(1)?)?.epoch)
+        let started_count = self.entries.partition_point(|entry| entry.start_offset <= offset);
+        Some(self.entries.get(started_count.checked_sub(1)?)?.epoch)
     }
 
     /// The largest epoch up to `epoch`, and the offset at which it ends, as in an
@@ -191,9 +193,9 @@ impl LeaderEpochs {
     /// Returns the floor entry, with the largest epoch up to `epoch`, and the entry with the next
     /// higher epoch.
     pub(crate) fn floor_and_higher(&self, epoch: i32) -> (Option<EpochEntry>, Option<EpochEntry>) {
-        let above = self.entries.partition_point(|entry| entry.epoch <= epoch);
-        let floor = above.checked_sub(1).and_then(|index| self.entries.get(index));
-        (floor.copied(), self.entries.get(above).copied())
+        let higher_index = self.entries.partition_point(|entry| entry.epoch <= epoch);
+        let floor = higher_index.checked_sub(1).and_then(|index| self.entries.get(index));
+        (floor.copied(), self.entries.get(higher_index).copied())
     }
 }
 

@@ -154,7 +154,7 @@ mod tests {
 
     /// Counts the accepted 32-bit samples that give `number`. It need not try all 2^32, because the
     /// samples that give one number are consecutive.
-    fn accepted(bound: u64, number: u64) -> u64 {
+    fn count_accepted(bound: u64, number: u64) -> u64 {
         let remainder = (1 << 32) % bound;
         let first = (number << 32).div_ceil(bound);
         let after = ((number + 1) << 32).div_ceil(bound);
@@ -166,7 +166,7 @@ mod tests {
         for bound in [3_u64 << 20, (1 << 31) + 1, u64::from(u32::MAX)] {
             let share = (1 << 32) / bound;
             for number in [0, 1, bound / 2, bound - 1] {
-                assert_eq!(accepted(bound, number), share, "bound {bound}, number {number}");
+                assert_eq!(count_accepted(bound, number), share, "bound {bound}, number {number}");
             }
         }
     }

@@ -16,12 +16,12 @@ const DOUBLING_LIMIT: usize = 1024;
 #[derive(Clone, Debug)]
 pub(crate) struct Slab<T> {
     slots: Vec<Option<T>>,
-    free: Vec<u32>,
+    free_keys: Vec<u32>,
 }
 
 impl<T> Default for Slab<T> {
     fn default() -> Self {
-        Self { slots: Vec::new(), free: Vec::new() }
+        Self { slots: Vec::new(), free_keys: Vec::new() }
     }
 }
 
@@ -38,7 +38,7 @@ impl<T> Slab<T> {
 
     /// Inserts an entry, and returns its key.
     pub(crate) fn insert(&mut self, entry: T) -> u32 {
-        let key = self.free.pop().unwrap_or_else(|| {
+        let key = self.free_keys.pop().unwrap_or_else(|| {
             if self.slots.is_empty() {
                 // Many slabs only ever hold one entry, as for groups with one member.
                 self.slots.reserve_exact(1);
@@ -60,8 +60,10 @@ impl<T> Slab<T> {
 
     /// Reinserts a removed entry under its former key. Returns whether the key was free.
     fn restore(&mut self, key: u32, entry: T) -> bool {
-        let Some(position) = self.free.iter().rposition(|&free| free == key) else { return false };
-        self.free.remove(position);
+        let Some(position) = self.free_keys.iter().rposition(|&free| free == key) else {
+            return false;
+        };
+        self.free_keys.remove(position);
         if let Some(slot) = self.slots.get_mut(key as usize) {
             *slot = Some(entry);
         }
@@ -70,7 +72,7 @@ impl<T> Slab<T> {
 
     pub(crate) fn remove(&mut self, key: u32) -> Option<T> {
         let entry = self.slots.get_mut(key as usize)?.take()?;
-        self.free.push(key);
+        self.free_keys.push(key);
         Some(entry)
     }
 
@@ -81,8 +83,8 @@ impl<T> Slab<T> {
 
     /// The allocated bytes that no entry uses. O(1).
     pub(crate) const fn spare_bytes(&self) -> usize {
-        (self.slots.capacity() - self.slots.len() + self.free.len()) * size_of::<Option<T>>()
-            + self.free.capacity() * size_of::<u32>()
+        (self.slots.capacity() - self.slots.len() + self.free_keys.len()) * size_of::<Option<T>>()
+            + self.free_keys.capacity() * size_of::<u32>()
     }
 
     /// Iterates over the entries in key order.
@@ -140,7 +142,7 @@ impl<T: Named<N>, N: AsRef<[u8]> + ?Sized> Registry<T, N> {
     }
 
     pub(crate) const fn len(&self) -> usize {
-        self.entries.slots.len() - self.entries.free.len()
+        self.entries.slots.len() - self.entries.free_keys.len()
     }
 
     /// The table's size in bytes, excluding the heap allocations of its entries. O(1).

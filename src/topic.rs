@@ -35,7 +35,7 @@ impl TopicId {
     pub const ZERO: Self = Self(Uuid::nil());
 
     /// The length of an id's string form, in characters.
-    pub const TEXT_LEN: usize = base64_id::LEN;
+    pub const TEXT_LEN: usize = base64_id::ENCODED_LEN;
 
     /// The id with these 128 bits, most significant half first.
     pub const fn from_u128(bits: u128) -> Self {

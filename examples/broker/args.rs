@@ -3,21 +3,21 @@
 use crate::api::Probability;
 use crate::config::group::DEFAULT_HEARTBEAT_MS;
 use crate::config::static_config::{self, StaticConfig};
-use crate::coordinator::Stall;
+use crate::coordinator::StallPoint;
 use crate::metadata::MISSING_FEATURES;
 use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser};
 use clap::{ArgAction, Parser, value_parser};
 use std::path::PathBuf;
 
-const NAME: &str = "kafka-coordination-broker";
+const PROGRAM_NAME: &str = "kafka-coordination-broker";
 
-const NETWORK: &str = "Network";
-const CLUSTER: &str = "Joining a Kafka cluster";
-const TOPICS: &str = "Topics";
-const STORAGE: &str = "Storage";
-const CONSUMERS: &str = "Consumers";
-const OUTPUT: &str = "Output";
-const TESTING: &str = "Testing clients and the broker";
+const NETWORK_HEADING: &str = "Network";
+const CLUSTER_HEADING: &str = "Joining a Kafka cluster";
+const TOPICS_HEADING: &str = "Topics";
+const STORAGE_HEADING: &str = "Storage";
+const CONSUMERS_HEADING: &str = "Consumers";
+const OUTPUT_HEADING: &str = "Output";
+const TESTING_HEADING: &str = "Testing clients and the broker";
 
 const AFTER_HELP: &str = "\
 A SIZE is a number of bytes, or has a suffix K, M, G or T for a power of 1024.
@@ -35,7 +35,7 @@ Signals:
 /// A Kafka-compatible broker in one process. Records are kept in memory; with
 /// --data-dir they are also stored in files, and survive a restart or a kill.
 #[derive(Clone, Debug, Parser)]
-#[command(name = NAME, bin_name = NAME, version, after_help = AFTER_HELP)]
+#[command(name = PROGRAM_NAME, bin_name = PROGRAM_NAME, version, after_help = AFTER_HELP)]
 #[command(verbatim_doc_comment, next_line_help = true, args_override_self = true)]
 #[allow(clippy::struct_excessive_bools, reason = "each is a flag of the command line")]
 #[allow(clippy::doc_markdown, reason = "the doc comments are printed as plain text")]
@@ -47,106 +47,106 @@ pub(crate) struct Args {
     pub(crate) config: Vec<(String, String)>,
 
     /// Listen address; port 0 picks a free port
-    #[arg(long, help_heading = NETWORK, value_name = "[HOST:]PORT")]
-    #[arg(default_value = "127.0.0.1:9092", value_parser = listen_address)]
+    #[arg(long, help_heading = NETWORK_HEADING, value_name = "[HOST:]PORT")]
+    #[arg(default_value = "127.0.0.1:9092", value_parser = parse_listen_address)]
     pub(crate) listen: String,
     /// Address advertised to clients, for example behind a port mapping
     /// [default: the local address of each connection]
-    #[arg(long, alias = "advertise", help_heading = NETWORK, verbatim_doc_comment)]
-    #[arg(value_name = "HOST:PORT", value_parser = endpoint)]
+    #[arg(long, alias = "advertise", help_heading = NETWORK_HEADING, verbatim_doc_comment)]
+    #[arg(value_name = "HOST:PORT", value_parser = parse_endpoint)]
     pub(crate) advertised: Option<Endpoint>,
     /// Maximum number of connections, capped by `ulimit -n`
-    #[arg(long, help_heading = NETWORK, value_name = "N", default_value_t = 10_000)]
+    #[arg(long, help_heading = NETWORK_HEADING, value_name = "N", default_value_t = 10_000)]
     pub(crate) connections: usize,
 
     #[command(flatten)]
     pub(crate) cluster: ClusterArgs,
 
     /// Create this topic at startup; may be repeated
-    #[arg(long = "topic", help_heading = TOPICS, value_name = "NAME[:PARTITIONS]")]
-    #[arg(value_parser = topic, allow_hyphen_values = true)]
+    #[arg(long = "topic", help_heading = TOPICS_HEADING, value_name = "NAME[:PARTITIONS]")]
+    #[arg(value_parser = parse_topic, allow_hyphen_values = true)]
     pub(crate) topics: Vec<(String, Option<i32>)>,
     /// Create unknown topics that clients request
-    #[arg(long, help_heading = TOPICS, value_name = "on|off", default_value = "on")]
-    #[arg(action = ArgAction::Set, value_parser = on_or_off)]
+    #[arg(long, help_heading = TOPICS_HEADING, value_name = "on|off", default_value = "on")]
+    #[arg(action = ArgAction::Set, value_parser = parse_on_or_off)]
     pub(crate) auto_create: bool,
     /// Default partition count of new topics
-    #[arg(long, help_heading = TOPICS, value_name = "N", default_value_t = 1)]
-    #[arg(value_parser = partitions)]
+    #[arg(long, help_heading = TOPICS_HEADING, value_name = "N", default_value_t = 1)]
+    #[arg(value_parser = parse_partitions)]
     pub(crate) partitions: i32,
 
     /// Keep topics, records, groups and transactions in this directory
-    #[arg(long, help_heading = STORAGE, value_name = "DIR", allow_hyphen_values = true)]
+    #[arg(long, help_heading = STORAGE_HEADING, value_name = "DIR", allow_hyphen_values = true)]
     pub(crate) data_dir: Option<PathBuf>,
     /// Memory limit for records; appends are rejected when it is reached
     /// [default: half of the machine's memory]
-    #[arg(long, help_heading = STORAGE, verbatim_doc_comment)]
-    #[arg(value_name = "SIZE", value_parser = size::<usize>)]
+    #[arg(long, help_heading = STORAGE_HEADING, verbatim_doc_comment)]
+    #[arg(value_name = "SIZE", value_parser = parse_size::<usize>)]
     pub(crate) memory_bytes: Option<usize>,
     /// Bytes to retain per partition; the oldest records are deleted.
     /// Topics can override it with `retention.bytes` [default: no limit]
-    #[arg(long, help_heading = STORAGE, verbatim_doc_comment)]
-    #[arg(value_name = "SIZE", value_parser = size::<usize>)]
+    #[arg(long, help_heading = STORAGE_HEADING, verbatim_doc_comment)]
+    #[arg(value_name = "SIZE", value_parser = parse_size::<usize>)]
     pub(crate) retention_bytes: Option<usize>,
     /// Segment size; each segment has a producer snapshot
-    #[arg(long, help_heading = STORAGE, value_name = "SIZE", default_value = "1M")]
-    #[arg(value_parser = size::<u64>)]
+    #[arg(long, help_heading = STORAGE_HEADING, value_name = "SIZE", default_value = "1M")]
+    #[arg(value_parser = parse_size::<u64>)]
     pub(crate) segment_bytes: u64,
     /// How often retention is enforced
-    #[arg(long = "retention-check", help_heading = STORAGE, value_name = "MS")]
+    #[arg(long = "retention-check", help_heading = STORAGE_HEADING, value_name = "MS")]
     #[arg(default_value_t = 300_000, value_parser = value_parser!(i32).range(0..))]
     pub(crate) retention_check_ms: i32,
     /// How often compacted topics are cleaned
-    #[arg(long = "compaction-check", help_heading = STORAGE, value_name = "MS")]
+    #[arg(long = "compaction-check", help_heading = STORAGE_HEADING, value_name = "MS")]
     #[arg(default_value_t = 15_000, value_parser = value_parser!(i32).range(0..))]
     pub(crate) compaction_check_ms: i32,
 
     /// Maximum number of cached fetch sessions
-    #[arg(long, help_heading = CONSUMERS, value_name = "N", default_value_t = 1_000)]
+    #[arg(long, help_heading = CONSUMERS_HEADING, value_name = "N", default_value_t = 1_000)]
     pub(crate) sessions: u32,
     /// How long an empty classic group waits for more members
-    #[arg(long = "rebalance-delay", help_heading = CONSUMERS, value_name = "MS")]
+    #[arg(long = "rebalance-delay", help_heading = CONSUMERS_HEADING, value_name = "MS")]
     #[arg(default_value_t = 3_000, value_parser = value_parser!(i32).range(0..))]
     pub(crate) rebalance_delay_ms: i32,
     /// Heartbeat interval with group.protocol=consumer
-    #[arg(long = "heartbeat", help_heading = CONSUMERS, value_name = "MS")]
-    #[arg(default_value_t = DEFAULT_HEARTBEAT_MS, value_parser = heartbeat)]
+    #[arg(long = "heartbeat", help_heading = CONSUMERS_HEADING, value_name = "MS")]
+    #[arg(default_value_t = DEFAULT_HEARTBEAT_MS, value_parser = parse_heartbeat)]
     pub(crate) heartbeat_ms: i32,
 
     /// Log debug events too. RUST_LOG overrides this, for example
     /// RUST_LOG=info,kafka_coordination::group=debug
-    #[arg(short, long, help_heading = OUTPUT, verbatim_doc_comment)]
+    #[arg(short, long, help_heading = OUTPUT_HEADING, verbatim_doc_comment)]
     pub(crate) verbose: bool,
     /// Print a line of counters once a second
-    #[arg(long, help_heading = OUTPUT)]
+    #[arg(long, help_heading = OUTPUT_HEADING)]
     pub(crate) stats: bool,
     /// Print the counters once a second as `stats {json}`
-    #[arg(long, help_heading = OUTPUT)]
+    #[arg(long, help_heading = OUTPUT_HEADING)]
     pub(crate) stats_json: bool,
     /// Serve Prometheus metrics on this address, at /metrics
-    #[arg(long, help_heading = OUTPUT, value_name = "[HOST:]PORT", value_parser = listen_address)]
+    #[arg(long, help_heading = OUTPUT_HEADING, value_name = "[HOST:]PORT", value_parser = parse_listen_address)]
     pub(crate) metrics: Option<String>,
 
     /// Fail one fetch of each client with INVALID_FETCH_SESSION_EPOCH
-    #[arg(long, help_heading = TESTING)]
+    #[arg(long, help_heading = TESTING_HEADING)]
     pub(crate) answer_71_once: bool,
     /// Fail one fetch of each client with FETCH_SESSION_ID_NOT_FOUND
-    #[arg(long, help_heading = TESTING)]
+    #[arg(long, help_heading = TESTING_HEADING)]
     pub(crate) answer_70_once: bool,
     /// Fraction of Produce responses to drop, from 0 to 1: the records are
     /// stored, and the connection is closed
-    #[arg(long, help_heading = TESTING, verbatim_doc_comment, value_name = "SHARE")]
+    #[arg(long, help_heading = TESTING_HEADING, verbatim_doc_comment, value_name = "SHARE")]
     #[arg(default_value = "0", value_parser = Probability::parse)]
     pub(crate) drop_responses: Probability,
     /// Seed that picks the responses to drop
-    #[arg(long, help_heading = TESTING, value_name = "N", default_value_t = 0)]
+    #[arg(long, help_heading = TESTING_HEADING, value_name = "N", default_value_t = 0)]
     pub(crate) seed: u64,
     /// Make calls that store or delete a topology description hang, before
     /// or after they take effect
-    #[arg(long, help_heading = TESTING, verbatim_doc_comment, value_name = "WHEN")]
-    pub(crate) stall_plugin: Option<Stall>,
+    #[arg(long, help_heading = TESTING_HEADING, verbatim_doc_comment, value_name = "WHEN")]
+    pub(crate) stall_plugin: Option<StallPoint>,
     /// Run a scripted client against a broker on a free port, then exit
-    #[arg(long, help_heading = TESTING)]
+    #[arg(long, help_heading = TESTING_HEADING)]
     pub(crate) self_test: bool,
 }
 
@@ -155,35 +155,35 @@ pub(crate) struct Args {
 #[allow(clippy::doc_markdown, reason = "the doc comments are printed as plain text")]
 pub(crate) struct ClusterArgs {
     /// Join the cluster of these Kafka controllers; list all of them
-    #[arg(long, help_heading = CLUSTER, value_name = "HOST:PORT,...", value_delimiter = ',')]
-    #[arg(value_parser = endpoint, requires_all = ["cluster_id", "id", "data_dir"])]
+    #[arg(long, help_heading = CLUSTER_HEADING, value_name = "HOST:PORT,...", value_delimiter = ',')]
+    #[arg(value_parser = parse_endpoint, requires_all = ["cluster_id", "id", "data_dir"])]
     #[arg(conflicts_with_all = ["topics", "self_test"])]
     pub(crate) controllers: Vec<Endpoint>,
     /// The cluster's id, as `kafka-cluster.sh cluster-id` prints it
-    #[arg(long, help_heading = CLUSTER, value_name = "ID", requires = "controllers")]
-    #[arg(value_parser = cluster_id)]
+    #[arg(long, help_heading = CLUSTER_HEADING, value_name = "ID", requires = "controllers")]
+    #[arg(value_parser = parse_cluster_id)]
     pub(crate) cluster_id: Option<String>,
     /// This broker's node id, unique among brokers and controllers
-    #[arg(long, help_heading = CLUSTER, value_name = "N", requires = "controllers")]
+    #[arg(long, help_heading = CLUSTER_HEADING, value_name = "N", requires = "controllers")]
     #[arg(value_parser = value_parser!(i32).range(0..))]
     pub(crate) id: Option<i32>,
     /// This broker's rack
-    #[arg(long, help_heading = CLUSTER, value_name = "RACK", requires = "controllers")]
+    #[arg(long, help_heading = CLUSTER_HEADING, value_name = "RACK", requires = "controllers")]
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     pub(crate) rack: Option<String>,
     /// Listener name for clients and other brokers
-    #[arg(long, help_heading = CLUSTER, value_name = "NAME", requires = "controllers")]
-    #[arg(default_value = "PLAINTEXT", value_parser = listener_name)]
+    #[arg(long, help_heading = CLUSTER_HEADING, value_name = "NAME", requires = "controllers")]
+    #[arg(default_value = "PLAINTEXT", value_parser = parse_listener_name)]
     pub(crate) listener: String,
     /// Name of the controllers' listener
-    #[arg(long, help_heading = CLUSTER, value_name = "NAME", requires = "controllers")]
-    #[arg(default_value = "CONTROLLER", value_parser = listener_name)]
+    #[arg(long, help_heading = CLUSTER_HEADING, value_name = "NAME", requires = "controllers")]
+    #[arg(default_value = "CONTROLLER", value_parser = parse_listener_name)]
     pub(crate) controller_listener: String,
     /// Join although the cluster has ACLs, which this broker does not enforce
-    #[arg(long, help_heading = CLUSTER, requires = "controllers")]
+    #[arg(long, help_heading = CLUSTER_HEADING, requires = "controllers")]
     pub(crate) ignore_acls: bool,
     /// Claim support for a missing feature
-    #[arg(long = "ignore-feature", help_heading = CLUSTER, value_name = "NAME")]
+    #[arg(long = "ignore-feature", help_heading = CLUSTER_HEADING, value_name = "NAME")]
     #[arg(requires = "controllers", value_parser = PossibleValuesParser::new(MISSING_FEATURES))]
     pub(crate) ignored_features: Vec<String>,
 }
@@ -218,7 +218,7 @@ impl Args {
 
 impl Default for Args {
     fn default() -> Self {
-        Self::parse_from([NAME])
+        Self::parse_from([PROGRAM_NAME])
     }
 }
 
@@ -229,7 +229,7 @@ pub(crate) struct Endpoint {
     pub(crate) port: u16,
 }
 
-fn listen_address(argument: &str) -> Result<String, &'static str> {
+fn parse_listen_address(argument: &str) -> Result<String, &'static str> {
     if !argument.bytes().all(|byte| byte.is_ascii_digit()) {
         return Ok(argument.to_owned());
     }
@@ -237,16 +237,16 @@ fn listen_address(argument: &str) -> Result<String, &'static str> {
     Ok(format!("127.0.0.1:{port}"))
 }
 
-fn endpoint(argument: &str) -> Result<Endpoint, &'static str> {
-    const EXPECTED: &str = "expected HOST:PORT, such as broker.example:9092 or [::1]:9092";
-    let (host, port) = argument.rsplit_once(':').ok_or(EXPECTED)?;
-    let port = port.parse().ok().filter(|port| *port > 0).ok_or(EXPECTED)?;
+fn parse_endpoint(argument: &str) -> Result<Endpoint, &'static str> {
+    const FORMAT_ERROR: &str = "expected HOST:PORT, such as broker.example:9092 or [::1]:9092";
+    let (host, port) = argument.rsplit_once(':').ok_or(FORMAT_ERROR)?;
+    let port = port.parse().ok().filter(|port| *port > 0).ok_or(FORMAT_ERROR)?;
     let bracketed = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
     let is_legal = |it: char| it.is_ascii_alphanumeric() || "-._".contains(it);
     let host = match bracketed {
         Some(address) if address.parse::<std::net::Ipv6Addr>().is_ok() => address,
         None if (1..=255).contains(&host.len()) && host.chars().all(is_legal) => host,
-        _ => return Err(EXPECTED),
+        _ => return Err(FORMAT_ERROR),
     };
     if matches!(host, "0.0.0.0" | "::") {
         return Err("the wildcard address cannot be connected to");
@@ -254,27 +254,27 @@ fn endpoint(argument: &str) -> Result<Endpoint, &'static str> {
     Ok(Endpoint { host: host.to_owned(), port })
 }
 
-fn cluster_id(argument: &str) -> Result<String, &'static str> {
+fn parse_cluster_id(argument: &str) -> Result<String, &'static str> {
     let is_legal =
         (1..=255).contains(&argument.len()) && argument.bytes().all(|it| it.is_ascii_graphic());
     is_legal.then(|| argument.to_owned()).ok_or("expected an id such as q1Sh-9_ISia_zwGINzRvyQ")
 }
 
 /// Parses a listener name into upper case, as Kafka normalizes it.
-fn listener_name(argument: &str) -> Result<String, &'static str> {
+fn parse_listener_name(argument: &str) -> Result<String, &'static str> {
     let is_legal = |it: u8| it.is_ascii_alphanumeric() || b"-_".contains(&it);
     let is_legal = (1..=255).contains(&argument.len()) && argument.bytes().all(is_legal);
     is_legal.then(|| argument.to_ascii_uppercase()).ok_or("expected a name such as PLAINTEXT")
 }
 
-fn topic(argument: &str) -> Result<(String, Option<i32>), &'static str> {
+fn parse_topic(argument: &str) -> Result<(String, Option<i32>), &'static str> {
     Ok(match argument.rsplit_once(':') {
-        Some((name, count)) => (name.to_owned(), Some(partitions(count)?)),
+        Some((name, count)) => (name.to_owned(), Some(parse_partitions(count)?)),
         None => (argument.to_owned(), None),
     })
 }
 
-fn partitions(argument: &str) -> Result<i32, &'static str> {
+fn parse_partitions(argument: &str) -> Result<i32, &'static str> {
     argument
         .parse()
         .ok()
@@ -282,13 +282,13 @@ fn partitions(argument: &str) -> Result<i32, &'static str> {
         .ok_or("expected a partition count of 1 or more")
 }
 
-fn heartbeat(argument: &str) -> Result<i32, &'static str> {
+fn parse_heartbeat(argument: &str) -> Result<i32, &'static str> {
     let interval = argument.parse().ok().filter(|ms| (0..45_000).contains(ms));
     interval.ok_or("expected milliseconds below the session timeout of 45000")
 }
 
 /// Parses a byte count with an optional suffix: `64K`, `1g`, `2GiB`.
-fn size<T: TryFrom<u64>>(argument: &str) -> Result<T, &'static str> {
+fn parse_size<T: TryFrom<u64>>(argument: &str) -> Result<T, &'static str> {
     let number = argument.trim_end_matches(|it: char| it.is_ascii_alphabetic());
     let shift = match argument.split_at(number.len()).1.to_ascii_uppercase().as_str() {
         "" | "B" => Some(0),
@@ -303,7 +303,7 @@ fn size<T: TryFrom<u64>>(argument: &str) -> Result<T, &'static str> {
     bytes.ok_or("expected a number of bytes, such as 1048576, 512M or 1G")
 }
 
-fn on_or_off(argument: &str) -> Result<bool, &'static str> {
+fn parse_on_or_off(argument: &str) -> Result<bool, &'static str> {
     match argument {
         "on" => Ok(true),
         "off" => Ok(false),
@@ -313,11 +313,11 @@ fn on_or_off(argument: &str) -> Result<bool, &'static str> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Args, Endpoint, NAME};
+    use super::{Args, Endpoint, PROGRAM_NAME};
     use clap::Parser;
 
     fn parse(line: &str) -> Result<Args, clap::Error> {
-        Args::try_parse_from([NAME].into_iter().chain(line.split(' ')))
+        Args::try_parse_from([PROGRAM_NAME].into_iter().chain(line.split(' ')))
     }
 
     #[test]

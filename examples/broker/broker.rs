@@ -1,9 +1,9 @@
 //! Creates the components of the broker, and connects them. Each component references only the
 //! components that it uses.
 
-use crate::api::{Faults, InternalTopicCreator};
+use crate::api::{InternalTopicCreator, ResponseFaults};
 use crate::args::Args;
-use crate::config::Defaults;
+use crate::config::BrokerDefaults;
 use crate::coordinator::Coordinators;
 use crate::fetch::Sessions;
 use crate::log::LogManager;
@@ -38,9 +38,9 @@ pub(crate) struct Broker {
     pub(crate) replicas: Arc<Replicas>,
     pub(crate) coordinators: Arc<Coordinators>,
     pub(crate) publisher: Arc<Publisher>,
-    pub(crate) source: MetadataSource,
+    pub(crate) metadata_source: MetadataSource,
     pub(crate) internal_topics: Arc<InternalTopicCreator>,
-    pub(crate) faults: Faults,
+    pub(crate) faults: ResponseFaults,
     tasks: Tasks,
 }
 
@@ -50,7 +50,7 @@ impl Broker {
             (SystemRandom::new(), SystemClock::new(), Limits::of(&args));
         let (stats, (tasks, spawner)) = (Arc::<Stats>::default(), Tasks::new());
         let store = args.data_dir.as_deref().map(Store::open).transpose()?.map(Arc::new);
-        let (stored, node) = StoredMetadata::open(&args, store.as_ref())?;
+        let (stored_metadata, node) = StoredMetadata::open(&args, store.as_ref())?;
         let cache = Arc::new(MetadataCache::new(node));
 
         let producers = args.static_config().producers()?.with_hash_seed(random.next_u64());
@@ -65,7 +65,7 @@ impl Broker {
         let replicas =
             Replicas::new(replication, Sessions::new(args.sessions, limits.sessions)?, clock);
 
-        let producer_ids = Arc::new(ProducerIds::new(stored.journal(), clock));
+        let producer_ids = Arc::new(ProducerIds::new(stored_metadata.journal(), clock));
         let coordinators = Arc::new(Coordinators::new(
             &args,
             &limits,
@@ -81,15 +81,15 @@ impl Broker {
             coordinators: Arc::clone(&coordinators),
             store,
             stats: Arc::clone(&stats),
-            defaults: Defaults::of(&args),
+            defaults: BrokerDefaults::of(&args),
             topic_bytes_max: limits.topics,
-            topic_memory: Mutex::new(Allocation::of(&logs.clients.records)),
+            topic_memory: Mutex::new(Allocation::of(&logs.client_resources.records)),
         });
-        let source = stored.start(&args, Arc::clone(&publisher), producer_ids)?;
+        let metadata_source = stored_metadata.start(&args, Arc::clone(&publisher), producer_ids)?;
         Ok(Self {
             network: Arc::new(Network::new(&limits)),
-            internal_topics: InternalTopicCreator::new(source.clone(), clock, spawner),
-            faults: Faults::new(args.drop_responses, args.seed),
+            internal_topics: InternalTopicCreator::new(metadata_source.clone(), clock, spawner),
+            faults: ResponseFaults::new(args.drop_responses, args.seed),
             args,
             limits,
             stats,
@@ -98,7 +98,7 @@ impl Broker {
             replicas,
             coordinators,
             publisher,
-            source,
+            metadata_source,
             tasks,
         })
     }

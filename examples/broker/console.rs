@@ -17,7 +17,7 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
 /// The maximum number of lines queued for a stream.
-const QUEUE: usize = 1_000;
+const MAX_QUEUED_LINES: usize = 1_000;
 /// How long the process waits at exit for queued lines to be written.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// The minimum interval between repeats of a rate-limited warning.
@@ -37,7 +37,7 @@ struct Stream(SyncSender<Message>);
 
 impl Stream {
     fn new(mut stream: impl Write + Send + 'static) -> Self {
-        let (sender, messages) = sync_channel(QUEUE);
+        let (sender, messages) = sync_channel(MAX_QUEUED_LINES);
         thread::spawn(move || {
             for message in messages {
                 match message {
@@ -130,9 +130,9 @@ impl RateLimitedWarning {
 
     /// Logs the warning, unless it was logged within `REPEAT_INTERVAL`.
     pub(crate) fn warn(&self, line: impl Display) {
-        let mut logged = lock(&self.0);
-        if logged.is_none_or(|at| at.elapsed() >= REPEAT_INTERVAL) {
-            *logged = Some(Instant::now());
+        let mut last_logged_at = lock(&self.0);
+        if last_logged_at.is_none_or(|at| at.elapsed() >= REPEAT_INTERVAL) {
+            *last_logged_at = Some(Instant::now());
             warn!("{line}");
         }
     }

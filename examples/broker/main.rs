@@ -68,7 +68,7 @@ use args::{Args, Endpoint};
 use broker::Broker;
 use clap::Parser;
 use kafka_coordination::{ErrorCode, TopicName};
-use metadata::member::{self, Stop};
+use metadata::member::{self, Shutdown};
 use metadata::{LocalController, MetadataSource, Quorum};
 use signals::{Signal, Signals};
 use std::error::Error;
@@ -112,7 +112,7 @@ async fn run(args: Args) -> Result<ExitCode, Box<dyn Error + Send + Sync>> {
     }
     let broker = Arc::new(Broker::new(args).map_err(|error| format!("cannot start: {error}"))?);
     for (name, partitions) in &broker.args.topics {
-        let local = broker.source.local().ok_or("--topic is for a single node")?;
+        let local = broker.metadata_source.local().ok_or("--topic is for a single node")?;
         create_topic(local, name, *partitions)
             .map_err(|error| format!("cannot create --topic {name}: {error}"))?;
     }
@@ -141,7 +141,7 @@ async fn run(args: Args) -> Result<ExitCode, Box<dyn Error + Send + Sync>> {
         console::print_async(format_args!("listening on {address}"));
         let _the_server_never_ends = ready.send(());
     };
-    if let MetadataSource::Quorum(quorum) = &broker.source {
+    if let MetadataSource::Quorum(quorum) = &broker.metadata_source {
         run_in_cluster(&broker, quorum, address, &mut signals, serve).await?;
     } else {
         serve();
@@ -183,13 +183,13 @@ async fn run_in_cluster(
         None => Endpoint { host: address.ip().to_string(), port: address.port() },
     };
     tokio::spawn(quorum.replicator().run());
-    let stop = watch::Sender::new(Stop::No);
+    let stop = watch::Sender::new(Shutdown::NotRequested);
     let mut member = std::pin::pin!(member::run(quorum, &advertised, &stop, serve));
     loop {
         tokio::select! {
             ended = &mut member => return Ok(ended?),
             () = print_stats_until_shutdown(broker, signals) => stop.send_modify(|stop| {
-                *stop = if *stop == Stop::No { Stop::Controlled } else { Stop::Now };
+                *stop = if *stop == Shutdown::NotRequested { Shutdown::Controlled } else { Shutdown::Immediate };
             }),
         }
     }

@@ -105,8 +105,12 @@ fn render(broker: &Broker) -> String {
         &stats.records_appended.value(),
         "Records appended by producers.",
     );
-    let records = &broker.logs.clients.records;
+    let records = &broker.logs.client_resources.records;
     add("memory_free_bytes", &records.available(), "Unused bytes of --memory-bytes.");
-    add("metadata_lag", &broker.source.lag(), "Committed metadata records not applied yet.");
+    add(
+        "metadata_lag",
+        &broker.metadata_source.lag(),
+        "Committed metadata records not applied yet.",
+    );
     body
 }

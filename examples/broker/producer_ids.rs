@@ -15,13 +15,13 @@ pub(crate) struct ProducerIds {
     /// Allocates the blocks of a single node.
     journal: Option<Arc<Journal>>,
     /// Notified when a member of a cluster needs the next block.
-    is_needed: Notify,
+    block_needed: Notify,
     clock: SystemClock,
 }
 
 impl ProducerIds {
     pub(crate) fn new(journal: Option<Arc<Journal>>, clock: SystemClock) -> Self {
-        Self { ids: Mutex::default(), journal, is_needed: Notify::new(), clock }
+        Self { ids: Mutex::default(), journal, block_needed: Notify::new(), clock }
     }
 
     /// Returns an unused producer id, or `COORDINATOR_LOAD_IN_PROGRESS` while there is no block.
@@ -31,7 +31,7 @@ impl ProducerIds {
         match (ids.poll_request(), &self.journal) {
             (false, _) => id,
             (true, None) => {
-                self.is_needed.notify_one();
+                self.block_needed.notify_one();
                 id
             }
             (true, Some(journal)) => {
@@ -41,14 +41,19 @@ impl ProducerIds {
         }
     }
 
-    /// Sends `AllocateProducerIds` requests on demand, forever. `sender` is the broker id and
-    /// broker epoch.
-    pub(crate) async fn request_blocks(&self, controller: &Controller, sender: (i32, i64)) {
+    /// Sends `AllocateProducerIds` requests on demand, forever.
+    pub(crate) async fn request_blocks(
+        &self,
+        controller: &Controller,
+        broker_id_and_epoch: (i32, i64),
+    ) {
         // Prefetch a block, so that the first producer need not retry.
         let _no_block_yet = self.next();
         loop {
-            self.is_needed.notified().await;
-            self.handle_allocation_response(controller.allocate_producer_ids(sender).await.ok());
+            self.block_needed.notified().await;
+            self.handle_allocation_response(
+                controller.allocate_producer_ids(broker_id_and_epoch).await.ok(),
+            );
         }
     }
 

@@ -13,10 +13,10 @@ use tokio::time::sleep;
 /// Kafka's `producer.id.expiration.check.interval.ms`.
 const PRODUCER_EXPIRATION_CHECK_MS: i32 = 600_000;
 /// Kafka's `replica.high.watermark.checkpoint.interval.ms`.
-const CHECKPOINT_MS: i32 = 5_000;
+const CHECKPOINT_INTERVAL_MS: i32 = 5_000;
 
-static NOT_DELETED: RateLimitedWarning = RateLimitedWarning::new();
-static NOT_CHECKPOINTED: RateLimitedWarning = RateLimitedWarning::new();
+static DELETION_WARNING: RateLimitedWarning = RateLimitedWarning::new();
+static CHECKPOINT_WARNING: RateLimitedWarning = RateLimitedWarning::new();
 
 /// The components of the broker that have periodic work.
 #[derive(Clone, Debug)]
@@ -30,22 +30,23 @@ impl Scheduler {
     /// Runs each task at its interval, forever.
     pub(crate) async fn run(self, compaction_check_ms: i32, retention_check_ms: i32) {
         tokio::join!(
-            self.every(compaction_check_ms, |it| compact_logs(&it.cache.topics())),
-            self.every(retention_check_ms, |it| enforce_retention(&it.cache.topics())),
-            self.every(PRODUCER_EXPIRATION_CHECK_MS, |it| {
+            self.run_periodically(compaction_check_ms, |it| compact_logs(&it.cache.topics())),
+            self.run_periodically(retention_check_ms, |it| enforce_retention(&it.cache.topics())),
+            self.run_periodically(PRODUCER_EXPIRATION_CHECK_MS, |it| {
                 let (topics, now) = (it.cache.topics(), it.replicas.timestamp());
                 topics.replicas().for_each(|partition| partition.log().expire_producers(now));
             }),
-            self.every(CHECKPOINT_MS, |it| {
+            self.run_periodically(CHECKPOINT_INTERVAL_MS, |it| {
                 if let Err(error) = it.logs.checkpoint(&it.replicas) {
-                    NOT_CHECKPOINTED.warn(format_args!("high watermarks are not stored: {error}"));
+                    CHECKPOINT_WARNING
+                        .warn(format_args!("high watermarks are not stored: {error}"));
                 }
             }),
         );
     }
 
     /// Runs a task repeatedly on a blocking thread, and sleeps `pause_ms` before each run.
-    async fn every(&self, pause_ms: i32, task: fn(&Self)) {
+    async fn run_periodically(&self, pause_ms: i32, task: fn(&Self)) {
         loop {
             sleep(Duration::from_millis(pause_ms.unsigned_abs().into())).await;
             let scheduler = self.clone();
@@ -65,11 +66,11 @@ pub(crate) fn enforce_retention(topics: &Topics) {
     for_each_replica(topics, Partition::enforce_retention);
 }
 
-fn for_each_replica(topics: &Topics, delete: impl Fn(&Partition) -> io::Result<()>) {
+fn for_each_replica(topics: &Topics, clean_up: impl Fn(&Partition) -> io::Result<()>) {
     for partition in topics.replicas() {
-        if let Err(error) = delete(partition) {
+        if let Err(error) = clean_up(partition) {
             let (topic, index) = (&partition.topic, partition.id.partition);
-            NOT_DELETED.warn(format_args!("old records of {topic}-{index} stay: {error}"));
+            DELETION_WARNING.warn(format_args!("old records of {topic}-{index} stay: {error}"));
         }
     }
 }

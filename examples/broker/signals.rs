@@ -18,7 +18,7 @@ pub(crate) enum Signal {
 pub(crate) struct Signals {
     interrupt: tokio::signal::unix::Signal,
     terminate: tokio::signal::unix::Signal,
-    user: tokio::signal::unix::Signal,
+    sigusr1: tokio::signal::unix::Signal,
 }
 
 #[cfg(unix)]
@@ -28,7 +28,7 @@ impl Signals {
         Ok(Self {
             interrupt: signal(SignalKind::interrupt())?,
             terminate: signal(SignalKind::terminate())?,
-            user: signal(SignalKind::user_defined1())?,
+            sigusr1: signal(SignalKind::user_defined1())?,
         })
     }
 
@@ -37,7 +37,7 @@ impl Signals {
         tokio::select! {
             _ = self.interrupt.recv() => Signal::Shutdown,
             _ = self.terminate.recv() => Signal::Shutdown,
-            _ = self.user.recv() => Signal::PrintStats,
+            _ = self.sigusr1.recv() => Signal::PrintStats,
         }
     }
 }

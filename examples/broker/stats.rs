@@ -30,14 +30,14 @@ impl Counter {
 
 /// Fetch counts by type: full, incremental, sessionless, or failed.
 #[derive(Debug, Default)]
-pub(crate) struct Fetches {
+pub(crate) struct FetchCounts {
     pub(crate) full: Counter,
     pub(crate) incremental: Counter,
     pub(crate) sessionless: Counter,
     pub(crate) error: Counter,
 }
 
-impl Fetches {
+impl FetchCounts {
     fn json(&self) -> Value {
         json!({
             "full": self.full.value(),
@@ -50,32 +50,32 @@ impl Fetches {
 
 /// The counters of one client program (software name and version), across its connections.
 #[derive(Debug, Default)]
-pub(crate) struct Client {
+pub(crate) struct ClientStats {
     /// Connections that have sent the software name in `ApiVersions`.
     pub(crate) connections: Counter,
-    pub(crate) fetches: Fetches,
+    pub(crate) fetches: FetchCounts,
     pub(crate) sessions_by_id: Counter,
     pub(crate) sessions_by_name: Counter,
     pub(crate) partitions_returned: Counter,
     /// Injected `FETCH_SESSION_ID_NOT_FOUND` (70) and `INVALID_FETCH_SESSION_EPOCH` (71) errors.
-    pub(crate) injected_70: Counter,
-    pub(crate) injected_71: Counter,
+    pub(crate) injected_session_not_found: Counter,
+    pub(crate) injected_invalid_epoch: Counter,
     pub(crate) records_appended: Counter,
     /// Duplicate batches, which were acknowledged with their original offsets.
     pub(crate) duplicates: Counter,
     /// `Produce` responses dropped by `--drop-responses`.
     pub(crate) responses_dropped: Counter,
     /// The keys and versions of the APIs called.
-    apis: Mutex<BTreeMap<i16, BTreeSet<i16>>>,
+    api_versions: Mutex<BTreeMap<i16, BTreeSet<i16>>>,
 }
 
-impl Client {
+impl ClientStats {
     pub(crate) fn record_api_call(&self, api_key: i16, version: i16) {
-        lock(&self.apis).entry(api_key).or_default().insert(version);
+        lock(&self.api_versions).entry(api_key).or_default().insert(version);
     }
 
     fn json(&self, (name, version): &(String, String)) -> Value {
-        let apis: BTreeMap<_, _> = lock(&self.apis)
+        let api_versions: BTreeMap<_, _> = lock(&self.api_versions)
             .iter()
             .map(|(key, versions)| (api_name(*key), versions.clone()))
             .collect();
@@ -87,12 +87,12 @@ impl Client {
             "sessions_by_id": self.sessions_by_id.value(),
             "sessions_by_name": self.sessions_by_name.value(),
             "partitions_returned": self.partitions_returned.value(),
-            "given_70": self.injected_70.value().min(1),
-            "given_71": self.injected_71.value().min(1),
+            "given_70": self.injected_session_not_found.value().min(1),
+            "given_71": self.injected_invalid_epoch.value().min(1),
             "records_appended": self.records_appended.value(),
             "duplicates": self.duplicates.value(),
             "responses_dropped": self.responses_dropped.value(),
-            "apis": apis,
+            "apis": api_versions,
         })
     }
 }
@@ -107,7 +107,7 @@ fn api_name(api_key: i16) -> String {
 
 /// The counters of log recovery at startup.
 #[derive(Debug, Default)]
-pub(crate) struct Recovery {
+pub(crate) struct RecoveryCounters {
     pub(crate) logs: Counter,
     /// Batches that no producer snapshot covers.
     pub(crate) batches_replayed: Counter,
@@ -116,7 +116,7 @@ pub(crate) struct Recovery {
     pub(crate) truncated_bytes: Counter,
 }
 
-impl Recovery {
+impl RecoveryCounters {
     /// Counts one log.
     pub(crate) fn add(&self, recovered: RecoveryStats) {
         self.logs.add(1);
@@ -138,15 +138,15 @@ impl Recovery {
 /// The broker-wide counters.
 #[derive(Debug, Default)]
 pub(crate) struct Stats {
-    pub(crate) fetches: Fetches,
+    pub(crate) fetches: FetchCounts,
     pub(crate) partitions_read: Counter,
     pub(crate) partitions_returned: Counter,
     pub(crate) records_appended: Counter,
     pub(crate) duplicates: Counter,
     pub(crate) responses_dropped: Counter,
     pub(crate) broken_connections: Counter,
-    pub(crate) recovery: Recovery,
-    clients: Mutex<BTreeMap<(String, String), Arc<Client>>>,
+    pub(crate) recovery: RecoveryCounters,
+    clients: Mutex<BTreeMap<(String, String), Arc<ClientStats>>>,
 }
 
 /// The statistics of the fetch session cache and of the groups.
@@ -161,7 +161,7 @@ pub(crate) struct StateStats {
 impl Stats {
     /// The counters of a client program. Beyond `MAX_CLIENTS`, programs share the entry with the
     /// empty name.
-    pub(crate) fn client(&self, name: &str, version: &str) -> Arc<Client> {
+    pub(crate) fn client(&self, name: &str, version: &str) -> Arc<ClientStats> {
         let mut clients = lock(&self.clients);
         let mut key = (name.to_owned(), version.to_owned());
         if clients.len() >= MAX_CLIENTS && !clients.contains_key(&key) {
@@ -192,7 +192,7 @@ impl Stats {
     pub(crate) fn json(&self, state_stats: StateStats) -> String {
         let clients: Vec<_> = lock(&self.clients)
             .iter()
-            .filter(|(_, client)| !lock(&client.apis).is_empty())
+            .filter(|(_, client)| !lock(&client.api_versions).is_empty())
             .map(|(key, client)| client.json(key))
             .collect();
         let all = json!({

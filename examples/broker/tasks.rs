@@ -7,7 +7,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::{JoinSet, block_in_place};
 
 /// Work on this many bytes takes a millisecond or more.
-const LARGE: usize = 256 << 10;
+const LARGE_WORK_BYTES: usize = 256 << 10;
 
 type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 
@@ -44,11 +44,11 @@ impl Tasks {
     }
 }
 
-/// Runs `work`, which processes `bytes` bytes. From `LARGE` bytes on it runs in `block_in_place`,
-/// so that the other tasks of this worker thread move to another thread.
+/// Runs `work`, which processes `bytes` bytes. From `LARGE_WORK_BYTES` on it runs in
+/// `block_in_place`, so that the other tasks of this worker thread move to another thread.
 pub(crate) fn block_if_large<T>(bytes: usize, work: impl FnOnce() -> T) -> T {
-    let is_multi = |it: Handle| it.runtime_flavor() == RuntimeFlavor::MultiThread;
-    if bytes >= LARGE && Handle::try_current().is_ok_and(is_multi) {
+    let is_multi_threaded = |it: Handle| it.runtime_flavor() == RuntimeFlavor::MultiThread;
+    if bytes >= LARGE_WORK_BYTES && Handle::try_current().is_ok_and(is_multi_threaded) {
         block_in_place(work)
     } else {
         work()

@@ -8,19 +8,19 @@
 use kafka_coordination::producer::RecordBatch;
 
 /// The size of a batch header, and the byte positions of its fields.
-const HEADER: usize = 61;
+const HEADER_BYTES: usize = 61;
 const LENGTH: usize = 8;
 const LENGTH_END: usize = 12;
 const MAGIC: usize = 16;
 const CHECKSUM: usize = 17;
-const CHECKED_FROM: usize = 21;
+const CHECKSUMMED_FROM: usize = 21;
 const LAST_OFFSET_DELTA: usize = 23;
 
 /// Whether `tail`, all that follows the last valid batch, is a torn write. The valid batches end at
 /// `end_offset`.
 pub(crate) fn is_torn(tail: &[u8], end_offset: i64) -> bool {
     let written = tail.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
-    if written < HEADER {
+    if written < HEADER_BYTES {
         return true;
     }
     let Ok(length) = usize::try_from(i32::from_be_bytes(field(tail, LENGTH))) else { return false };
@@ -36,8 +36,8 @@ fn has_corrupt_length(tail: &[u8], written: usize, end_offset: i64) -> bool {
     let offsets = i64::from(i32::from_be_bytes(field(tail, LAST_OFFSET_DELTA))) + 1;
     let next = end_offset.saturating_add(offsets).to_be_bytes();
     let expected = u32::from_be_bytes(field(tail, CHECKSUM));
-    let (mut checksum, mut checked_until) = (0, CHECKED_FROM);
-    (HEADER..=tail.len()).any(|end| {
+    let (mut checksum, mut checked_until) = (0, CHECKSUMMED_FROM);
+    (HEADER_BYTES..=tail.len()).any(|end| {
         let (batch, rest) = tail.split_at(end);
         let is_followed = rest.starts_with(&next);
         if !is_followed && end + next.len() < written {

@@ -19,7 +19,7 @@
 //!  connections of others          one thread                    connections to others
 //!  server.rs ── Input::Request ──► node/  ◄── Input::Response ── peers/
 //!            ◄─ response ───────── Replica ── Effect::Send ────►
-//!                                  storage/, machine.rs
+//!                                  storage/, machine/
 //! ```
 //!
 //! - `node/mod.rs` owns the replica: it passes in requests, responses and the time, and after each
@@ -133,7 +133,7 @@ async fn serve(args: Args) -> Result<bool, Failure> {
             requested = signals.next() => requested,
         };
         let input = match requested {
-            Signal::PrintStats => Input::Report,
+            Signal::PrintStats => Input::PrintStats,
             Signal::Shutdown => Input::ShutDown,
         };
         // If the channel is closed, the node has just ended.

@@ -7,7 +7,7 @@ use kafka_coordination::kraft::voters::DirectoryId;
 use kafka_coordination::{Clock, ErrorCode, SystemClock};
 use kafka_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
 use kafka_protocol::messages::describe_quorum_response::{
-    PartitionData as Described, ReplicaState,
+    PartitionData as QuorumPartition, ReplicaState,
 };
 use kafka_protocol::messages::{DescribeQuorumRequest, DescribeQuorumResponse};
 use kafka_protocol::protocol::StrBytes;
@@ -46,7 +46,7 @@ pub(crate) async fn describe(address: &Address) -> Result<DescribeQuorumResponse
 }
 
 /// Returns the metadata partition of a `DescribeQuorum` response.
-pub(crate) fn partition(response: &DescribeQuorumResponse) -> Option<&Described> {
+pub(crate) fn partition(response: &DescribeQuorumResponse) -> Option<&QuorumPartition> {
     response.topics.first()?.partitions.first()
 }
 
@@ -56,7 +56,7 @@ fn print(response: &DescribeQuorumResponse) -> Result<bool, Failure> {
         let error = ErrorCode::from_code(partition.error_code);
         return Err(error.unwrap_or(ErrorCode::UnknownServerError).name().into());
     }
-    let Described { leader_id, leader_epoch, high_watermark, .. } = partition;
+    let QuorumPartition { leader_id, leader_epoch, high_watermark, .. } = partition;
     print_line(&format!(
         "leader {} in epoch {leader_epoch}, committed up to {high_watermark}",
         leader_id.0

@@ -35,18 +35,18 @@ impl Consumer {
     pub(crate) fn heartbeat(&mut self, host: &mut Host) {
         let (request, member_id) = (RequestId(self.id), &*self.member_id);
         if self.uses_consumer_protocol {
-            let joins = self.epoch == 0;
+            let is_joining = self.epoch == 0;
             let heartbeat = ConsumerHeartbeat {
                 group_id: GROUP,
                 member_id,
                 member_epoch: self.epoch,
                 instance_id: None,
                 rack_id: None,
-                rebalance_timeout_ms: if joins { 300_000 } else { -1 },
-                topics: joins.then_some(&[TOPIC]),
+                rebalance_timeout_ms: if is_joining { 300_000 } else { -1 },
+                topics: is_joining.then_some(&[TOPIC]),
                 expression: None,
                 assignor: None,
-                owned: Some(if joins { &[] } else { &[(ORDERS, &self.partitions)] }),
+                owned: Some(if is_joining { &[] } else { &[(ORDERS, &self.partitions)] }),
                 client_id: "example",
                 client_host: "/127.0.0.1",
                 version: 1,
@@ -115,18 +115,19 @@ impl Consumer {
 
     /// Sends `SyncGroup`. The group leader computes the assignment for `members`.
     fn sync(&mut self, members: &[JoinedMember], host: &mut Host) {
-        let mut assigned = Vec::new();
-        for at in 0..members.len() {
-            let partitions: Vec<i32> = (0..PARTITIONS).skip(at).step_by(members.len()).collect();
+        let mut encoded_assignments = Vec::new();
+        for member_index in 0..members.len() {
+            let partitions: Vec<i32> =
+                (0..PARTITIONS).skip(member_index).step_by(members.len()).collect();
             let topic =
                 [TopicPartitions { topic: TOPIC.into(), partitions: (&*partitions).into() }];
             let mut bytes = Vec::new();
             let assignment =
                 Assignment { version: 3, partitions: (&topic).into(), user_data: None };
             assignment.encode(&mut bytes).unwrap();
-            assigned.push(Bytes::from(bytes));
+            encoded_assignments.push(Bytes::from(bytes));
         }
-        let assignments = members.iter().zip(&assigned);
+        let assignments = members.iter().zip(&encoded_assignments);
         let assignments: Vec<_> = assignments
             .map(|(it, assignment)| MemberAssignment { member_id: &it.member_id, assignment })
             .collect();
@@ -143,7 +144,11 @@ impl Consumer {
     }
 
     /// Reads the next record of each assigned partition, and commits the offset after it.
-    pub(crate) fn read(&self, host: &mut Host, read: &mut BTreeMap<(i32, i64), u64>) {
+    pub(crate) fn consume(
+        &self,
+        host: &mut Host,
+        consumed_records: &mut BTreeMap<(i32, i64), u64>,
+    ) {
         let (topic, topic_id, member_id) = (TOPIC, ORDERS, &*self.member_id);
         for &partition in &self.partitions {
             let fetch = FetchOffsets {
@@ -154,13 +159,13 @@ impl Consumer {
                 partitions: Some(&[OffsetToFetch { topic, topic_id, partition }]),
             };
             host.call(|it, env| it.fetch_offsets(RequestId(self.id), &fetch, env));
-            let Some((_, GroupAnswer::Offsets(OffsetsAnswer::Fetch(Ok(found))))) =
+            let Some((_, GroupAnswer::Offsets(OffsetsAnswer::Fetch(Ok(fetched))))) =
                 host.responses.pop()
             else {
                 panic!("the offsets can be fetched");
             };
-            let offset = match found {
-                FetchedOffsets::Asked(found) => match found.first() {
+            let offset = match fetched {
+                FetchedOffsets::Asked(fetched) => match fetched.first() {
                     Some(&FetchedOffset::Committed { offset, .. }) => offset,
                     _ => 0,
                 },
@@ -180,7 +185,11 @@ impl Consumer {
             host.call(|it, env| it.commit_offsets(RequestId(self.id), &commit, env));
             let response = host.responses.pop();
             if matches!(response, Some((_, GroupAnswer::Offsets(OffsetsAnswer::Commit(Ok(_)))))) {
-                assert_eq!(read.insert((partition, offset), self.id), None, "read twice");
+                assert_eq!(
+                    consumed_records.insert((partition, offset), self.id),
+                    None,
+                    "read twice"
+                );
             }
         }
     }

@@ -56,11 +56,11 @@ impl Host {
                 // This example has no transactions. A host with transactions checks `write.kind()`:
                 // a marker has no `records()`, but takes one offset in the log as a control record.
                 GroupEffect::Append(write) => {
-                    let first = self.log.len() as i64;
+                    let base_offset = self.log.len() as i64;
                     let records = write.records();
                     self.log
                         .extend(records.map(|(key, value)| (key.into(), value.map(Into::into))));
-                    self.groups.appended(write.id(), Ok(first), &mut env);
+                    self.groups.appended(write.id(), Ok(base_offset), &mut env);
                     self.groups.committed(self.log.len() as i64, &mut env);
                 }
                 GroupEffect::Answer { request, answer: response } => {
@@ -104,15 +104,15 @@ fn main() {
     host.call(GroupCoordinator::loaded);
     host.call(|it, env| it.image_changed(&changes, env));
     let mut consumers = [0, 1].map(Consumer::new);
-    let mut read = BTreeMap::new();
+    let mut consumed_records = BTreeMap::new();
     let steps = [
         ("two classic consumers", "classic"),
         ("a crash", "classic"),
         ("one changes", "consumer"),
         ("both changed", "consumer"),
     ];
-    for (step, (what, group_type)) in steps.into_iter().enumerate() {
-        let read_before = read.len();
+    for (step, (step_name, group_type)) in steps.into_iter().enumerate() {
+        let consumed_before = consumed_records.len();
         match step {
             0 => {}
             1 => {
@@ -141,13 +141,13 @@ fn main() {
                 }
             }
             for consumer in &consumers {
-                consumer.read(&mut host, &mut read);
+                consumer.consume(&mut host, &mut consumed_records);
             }
         }
         let [one, other] = consumers.each_ref().map(|it| &it.partitions);
-        println!("{what:<24} {one:?} {other:?}, {} records read", read.len());
+        println!("{step_name:<24} {one:?} {other:?}, {} records read", consumed_records.len());
         assert_eq!((one.len(), other.len()), (2, 2));
-        assert!(read.len() > read_before, "the consumers continue");
+        assert!(consumed_records.len() > consumed_before, "the consumers continue");
         let all = GroupFilter::default();
         let groups = host.groups.list(&all).unwrap().map(|it| (it.group_type, it.state));
         assert_eq!(groups.collect::<Vec<_>>(), [(group_type, "Stable")]);

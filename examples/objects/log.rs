@@ -11,16 +11,17 @@ use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-const CORRUPT: i16 = 2;
-const NOT_LEADER: i16 = 6;
+const CORRUPT_MESSAGE: i16 = 2;
+const NOT_LEADER_OR_FOLLOWER: i16 = 6;
 
 /// An object store in a directory. A put is atomic, and fails if the name exists.
 pub(crate) struct Store(pub(crate) PathBuf);
 
 impl Store {
     pub(crate) fn put_if_absent(&self, name: &str, object: &[u8]) -> io::Result<()> {
-        static WRITTEN: AtomicU64 = AtomicU64::new(0);
-        let temporary = self.0.join(format!("draft-{}", WRITTEN.fetch_add(1, Ordering::Relaxed)));
+        static TEMP_FILE_COUNT: AtomicU64 = AtomicU64::new(0);
+        let temporary =
+            self.0.join(format!("draft-{}", TEMP_FILE_COUNT.fetch_add(1, Ordering::Relaxed)));
         std::fs::write(&temporary, object)?;
         let linked = std::fs::hard_link(&temporary, self.0.join(name));
         std::fs::remove_file(&temporary)?;
@@ -82,7 +83,7 @@ impl Log {
     /// Appends a batch. Returns its base offset, or an error code.
     pub(crate) fn append(&mut self, store: &Store, mut batch: Vec<u8>) -> Result<i64, i16> {
         let base_offset = self.end;
-        let records = record_count(&batch).ok_or(CORRUPT)?;
+        let records = record_count(&batch).ok_or(CORRUPT_MESSAGE)?;
         // [
         let header = RecordBatch::read(&batch).and_then(|batch| {
             batch.check_from_client()?;
@@ -90,7 +91,7 @@ impl Log {
         });
         let mut append = self.producers.append(Origin::Client);
         match append.push(&header.map_err(|error| error.code() as i16)?) {
-            Ok(ProducerVerdict::Duplicate(known)) => return Ok(known.first_offset()),
+            Ok(ProducerVerdict::Duplicate(original)) => return Ok(original.first_offset()),
             Ok(_) => {}
             Err(error) => return Err(error.code() as i16),
         }
@@ -104,7 +105,7 @@ impl Log {
         // ]
         let name = format!("{}{base_offset:020}", self.prefix);
         // If the object exists, another broker has become the partition's leader.
-        store.put_if_absent(&name, &batch).map_err(|_| NOT_LEADER)?;
+        store.put_if_absent(&name, &batch).map_err(|_| NOT_LEADER_OR_FOLLOWER)?;
         // [
         append.commit(SystemClock::new().timestamp());
         // ]
@@ -125,8 +126,8 @@ impl Log {
 }
 
 fn record_count(batch: &[u8]) -> Option<i64> {
-    let last: [u8; 4] = batch.get(23..27)?.try_into().ok()?;
-    Some(i64::from(i32::from_be_bytes(last)) + 1)
+    let last_offset_delta: [u8; 4] = batch.get(23..27)?.try_into().ok()?;
+    Some(i64::from(i32::from_be_bytes(last_offset_delta)) + 1)
 }
 
 // [

@@ -35,7 +35,8 @@ use wire::{Reader, Writer};
 const PARTITIONS: i32 = 3;
 /// The API key, minimum version and maximum version of `Produce`, `Fetch`, `ListOffsets`,
 /// `Metadata`, `ApiVersions` and `InitProducerId`.
-const APIS: [[i16; 3]; 6] = [[0, 3, 3], [1, 7, 7], [2, 1, 1], [3, 1, 1], [18, 0, 0], [22, 0, 0]];
+const API_VERSIONS: [[i16; 3]; 6] =
+    [[0, 3, 3], [1, 7, 7], [2, 1, 1], [3, 1, 1], [18, 0, 0], [22, 0, 0]];
 
 /// The logs, by topic and partition.
 type Logs = HashMap<(String, i32), Arc<Mutex<Log>>>;
@@ -45,9 +46,9 @@ struct Broker {
     store: Store,
     logs: SyncMutex<Logs>,
     /// Signals each append to the delayed fetches.
-    appended: watch::Sender<()>,
+    append_signal: watch::Sender<()>,
     // [
-    producer_ids: AtomicI64,
+    next_producer_id: AtomicI64,
     sessions: SyncMutex<(FetchCache, SeededRandom)>,
     clock: SystemClock,
     // ]
@@ -73,17 +74,17 @@ impl Broker {
                 Some((index, it.bytes(size.try_into().ok()?)?.to_vec()))
             })
         })?;
-        let mut written = Vec::new();
+        let mut topic_results = Vec::new();
         for (topic, partitions) in batches {
             let mut results = Vec::new();
             for (index, batch) in partitions {
                 let log = self.log(&topic, index).ok()?;
                 results.push((index, log.lock().await.append(&self.store, batch)));
             }
-            written.push((topic, results));
+            topic_results.push((topic, results));
         }
-        self.appended.send_replace(());
-        response.topics(&written, |it, &(index, result)| {
+        self.append_signal.send_replace(());
+        response.topics(&topic_results, |it, &(index, result)| {
             it.i32(index).i16(result.err().unwrap_or(0)).i64(result.unwrap_or(-1)).i64(-1);
         });
         response.i32(0);
@@ -102,9 +103,9 @@ impl Broker {
             Some(PartitionRequest { partition, params: FetchParams::new(offset, it.i32()?) })
         })?;
         let forgotten = request.topics(Reader::i32)?;
-        let head = FetchRequest::new(7, session);
+        let template = FetchRequest::new(7, session);
         let (context, partitions) =
-            head.with_lists(by_name(&requested), by_name(&forgotten), |request| {
+            template.with_lists(by_name(&requested), by_name(&forgotten), |request| {
                 let (cache, _) = &mut *self.sessions();
                 let context = cache.begin(request, &(), self.clock.monotonic());
                 let visit = cache.visit(&context);
@@ -114,23 +115,23 @@ impl Broker {
                 (context, partitions)
             });
         // ]
-        let mut appended = self.appended.subscribe();
-        let (reads, found) = loop {
-            appended.mark_unchanged();
+        let mut append_signal = self.append_signal.subscribe();
+        let (reads, fetched) = loop {
+            append_signal.mark_unchanged();
             // [
-            let (mut reads, mut found) = (Vec::new(), Vec::new());
+            let (mut reads, mut fetched) = (Vec::new(), Vec::new());
             for (slot, topic, partition, params) in &partitions {
                 let log = self.log(topic, *partition).ok()?;
                 let log = log.lock().await;
                 let records = log.read(&self.store, params.fetch_offset);
                 let size = records.len().try_into().ok()?;
                 reads.push(PartitionRead::new(*slot, log.end, 0).with_records(size));
-                found.push((TopicId::ZERO, Some(topic.clone()), (*partition, log.end, records)));
+                fetched.push((TopicId::ZERO, Some(topic.clone()), (*partition, log.end, records)));
             }
             // ]
-            let size: usize = found.iter().map(|(_, _, (_, _, records))| records.len()).sum();
-            if size >= min_bytes || timeout_at(deadline, appended.changed()).await.is_err() {
-                break (reads, found);
+            let size: usize = fetched.iter().map(|(_, _, (_, _, records))| records.len()).sum();
+            if size >= min_bytes || timeout_at(deadline, append_signal.changed()).await.is_err() {
+                break (reads, fetched);
             }
         };
         // [
@@ -138,7 +139,7 @@ impl Broker {
         let (cache, random) = &mut *self.sessions();
         let result = cache.finish(context, &mut reads, random, self.clock.monotonic());
         response.i32(0).i16(result.error as i16).i32(result.session_id);
-        let topics = response_topics(7, &reads, found).into_iter();
+        let topics = response_topics(7, &reads, fetched).into_iter();
         let topics = topics.filter_map(|it| Some((it.name?.to_string(), it.partitions)));
         // ]
         response.topics(&topics.collect(), |it, (index, end, records)| {
@@ -156,16 +157,16 @@ impl Broker {
     async fn list_offsets(&self, request: &mut Reader<'_>, response: &mut Writer) -> Option<()> {
         request.i32()?;
         let requested = request.topics(|it| Some((it.i32()?, it.i64()?)))?;
-        let mut found = Vec::new();
+        let mut topic_offsets = Vec::new();
         for (topic, partitions) in requested {
             let mut offsets = Vec::new();
             for (index, timestamp) in partitions {
                 let log = self.log(&topic, index).ok()?;
                 offsets.push((index, if timestamp == -2 { 0 } else { log.lock().await.end }));
             }
-            found.push((topic, offsets));
+            topic_offsets.push((topic, offsets));
         }
-        response.topics(&found, |it, &(index, offset)| {
+        response.topics(&topic_offsets, |it, &(index, offset)| {
             it.i32(index).i16(0).i64(-1).i64(offset);
         });
         Some(())
@@ -206,14 +207,14 @@ impl Broker {
                 3 => self.metadata(&mut request, &mut response)?,
                 18 => {
                     // A client that sent a newer version gets `UNSUPPORTED_VERSION`, and retries.
-                    response.i16(if version == 0 { 0 } else { 35 }).count(APIS.len());
-                    APIS.iter().flatten().for_each(|&number| {
-                        response.i16(number);
+                    response.i16(if version == 0 { 0 } else { 35 }).count(API_VERSIONS.len());
+                    API_VERSIONS.iter().flatten().for_each(|&value| {
+                        response.i16(value);
                     });
                 }
                 // [
                 22 => {
-                    let id = self.producer_ids.fetch_add(1, Ordering::Relaxed);
+                    let id = self.next_producer_id.fetch_add(1, Ordering::Relaxed);
                     response.i32(0).i16(0).i64(id).i16(0);
                 }
                 // ]
@@ -245,18 +246,18 @@ async fn main() -> io::Result<()> {
     std::fs::create_dir_all(&store.0)?;
     // [
     // Each start claims a block of producer ids, so that none is assigned twice.
-    let starts = store.list("start-")?.len();
-    store.put_if_absent(&format!("start-{starts}"), &[])?;
-    let first_id = i64::try_from(starts).unwrap_or(i64::MAX) << 32;
+    let start_count = store.list("start-")?.len();
+    store.put_if_absent(&format!("start-{start_count}"), &[])?;
+    let first_id = i64::try_from(start_count).unwrap_or(i64::MAX) << 32;
     // ]
     let listener = TcpListener::bind(("127.0.0.1", port)).await?;
     let broker = Arc::new(Broker {
         port: advertised.into(),
         store,
         logs: SyncMutex::default(),
-        appended: watch::Sender::new(()),
+        append_signal: watch::Sender::new(()),
         // [
-        producer_ids: AtomicI64::new(first_id),
+        next_producer_id: AtomicI64::new(first_id),
         // In production, use a generator that clients cannot predict.
         sessions: SyncMutex::new((FetchCache::default(), SeededRandom::new(1))),
         clock: SystemClock::new(),

@@ -123,8 +123,8 @@ impl PartitionLog {
         now: Timestamp,
     ) -> Result<Option<Admission>, LogError> {
         let leader_epoch = self.leader_epoch().ok_or(LogError::NotLeader)?;
-        let (ProducerKey { id, epoch }, bump) = (producer, support.epoch_bump());
-        let guard = self.producers.start_verification(id, sequence, epoch, bump, now)?;
+        let (ProducerKey { id, epoch }, epoch_bump) = (producer, support.epoch_bump());
+        let guard = self.producers.start_verification(id, sequence, epoch, epoch_bump, now)?;
         Ok(guard.map(|guard| Admission {
             unconfirmed: Admitted {
                 partition: self.partition().clone(),

@@ -14,7 +14,7 @@ use crate::time::Monotonic;
 /// heartbeat.
 const MAX_TRACKED_TOPICS: usize = 1_000;
 /// The maximum number of errors that one response lists.
-const MAX_ERRORS: usize = 3;
+const MAX_LISTED_ERRORS: usize = 3;
 
 /// The attempts of one broker to create changelog and repartition topics. Kafka:
 /// `AutoTopicCreationManager.createStreamsInternalTopics`.
@@ -49,13 +49,13 @@ impl InternalTopics {
         }
         self.attempts.retain(|_, attempt| now < attempt.retry_at);
         let backoff_ms = 2 * i64::from(response.heartbeat_interval_ms);
-        let (mut due, mut errors) = (Vec::new(), Vec::new());
+        let (mut topics_to_create, mut errors) = (Vec::new(), Vec::new());
         for topic in &response.topics_to_create {
             if let Some(attempt) = self.attempts.get(&topic.name) {
                 errors.extend(attempt.error.clone().map(|error| (&topic.name, error)));
                 continue;
             }
-            due.push(topic.clone());
+            topics_to_create.push(topic.clone());
             if self.attempts.len() < MAX_TRACKED_TOPICS {
                 let retry_at = now.saturating_add(backoff_ms);
                 let attempt = Attempt { backoff_ms, retry_at, error: None };
@@ -66,16 +66,16 @@ impl InternalTopics {
         if let Some(status) = statuses.find(|it| it.code == StatusCode::MissingInternalTopics)
             && !errors.is_empty()
         {
-            for (index, (name, error)) in errors.iter().take(MAX_ERRORS).enumerate() {
+            for (index, (name, error)) in errors.iter().take(MAX_LISTED_ERRORS).enumerate() {
                 let separator = if index == 0 { "; Creation failed: " } else { ", " };
                 _ = write!(status.detail, "{separator}{name} ({error})");
             }
-            if errors.len() > MAX_ERRORS {
-                _ = write!(status.detail, " and {} more", errors.len() - MAX_ERRORS);
+            if errors.len() > MAX_LISTED_ERRORS {
+                _ = write!(status.detail, " and {} more", errors.len() - MAX_LISTED_ERRORS);
             }
             status.detail.push('.');
         }
-        due
+        topics_to_create
     }
 
     /// Reports that a topic could not be created. Do not report a topic that already exists. O(log

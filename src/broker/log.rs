@@ -335,16 +335,16 @@ impl PartitionLog {
     /// [fetch](Self::fetch) of these offsets lists them.
     pub fn aborted_between(&self, from: i64, until: i64) -> Vec<AbortedTransaction> {
         let first = self.aborted.partition_point(|it| it.last_offset < from);
-        let mut found = Vec::new();
+        let mut overlapping = Vec::new();
         for aborted in self.aborted.range(first..).take_while(|_| from < until) {
             if aborted.first_offset < until {
-                found.push(*aborted);
+                overlapping.push(*aborted);
             }
             if aborted.last_stable_offset >= until {
                 break;
             }
         }
-        found
+        overlapping
     }
 
     /// Appends a produced batch, unless it is a duplicate. `admitted` is required if the batch
@@ -427,25 +427,25 @@ impl PartitionLog {
             return Err(LogError::invalid("a marker needs a producer id"));
         }
         let kind = if commit { MarkerKind::Commit } else { MarkerKind::Abort };
-        let end = EndMarker { kind, coordinator_epoch, timestamp: now };
-        let bytes = encode_marker(0, 0, producer.id, producer.epoch, end);
+        let end_marker = EndMarker { kind, coordinator_epoch, timestamp: now };
+        let bytes = encode_marker(0, 0, producer.id, producer.epoch, end_marker);
         let batch = EncodedHeader::split(&RecordBatch::read(&bytes)?);
         let append = self.producers.begin(Origin::Coordinator);
         let append = append.with_transaction_version(transaction_version);
-        self.append_as_leader(append, batch, Content::Marker(end), now, store)
+        self.append_as_leader(append, batch, Content::Marker(end_marker), now, store)
     }
 
     fn append_as_leader(
         &mut self,
         mut append: Append,
-        (mut encoded, records): EncodedBatch<'_>,
+        (mut encoded_header, records): EncodedBatch<'_>,
         content: Content,
         now: Timestamp,
         store: impl FnOnce(&LogBatch<'_>) -> Result<(), ErrorCode>,
     ) -> Result<Appended, LogError> {
-        encoded
+        encoded_header
             .set_offset_and_epoch(self.end_offset, self.leader_epoch.ok_or(LogError::NotLeader)?);
-        let header = &encoded.fields;
+        let header = &encoded_header.fields;
         let producer_batch = ProducerBatch {
             producer_id: header.producer_id,
             producer_epoch: header.producer_epoch,
@@ -460,7 +460,7 @@ impl PartitionLog {
             let offsets = original.first_offset()..original.last_offset.saturating_add(1);
             return Ok(Appended { offsets, max_timestamp: original.timestamp, is_duplicate: true });
         }
-        let batch = LogBatch { header: &encoded, records, log: self };
+        let batch = LogBatch { header: &encoded_header, records, log: self };
         let offsets = batch.offsets();
         store(&batch).map_err(|code| LogError::Storage { code })?;
         self.apply_append(append, now);

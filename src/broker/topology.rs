@@ -149,8 +149,8 @@ impl GroupShard {
         if let Err(error) = coordinator.check_streams_available() {
             return driver.respond_to_push(request, Err(PushError::Write(error.code())));
         }
-        let checked = normalize(&mut description);
-        let push = PushRequest { group_id, member_id, topology_epoch, description: checked };
+        let validity = normalize(&mut description);
+        let push = PushRequest { group_id, member_id, topology_epoch, description: validity };
         let operation =
             driver.manager.push(&push, &CoordinatorGroups(coordinator), env.random, env.now);
         driver.pending.insert(operation, (request, PendingRequest::Push(Some(description))));
@@ -356,10 +356,10 @@ impl TopologyDriver {
             }
             TopologyEffect::DeleteGroups { operation, remaining, .. } => {
                 // A group whose plugin call has failed keeps the result of the first attempt.
-                if let Some((request, PendingRequest::DeleteGroups(first))) =
+                if let Some((request, PendingRequest::DeleteGroups(first_attempt))) =
                     self.pending.remove(&operation)
                 {
-                    self.intercepted.insert(request, Intercepted::DeleteGroups(first));
+                    self.intercepted.insert(request, Intercepted::DeleteGroups(first_attempt));
                     let group_ids: Vec<&str> = remaining.iter().map(Arc::as_ref).collect();
                     groups.delete_groups(request, &group_ids, env);
                 }
@@ -404,8 +404,8 @@ impl TopologyDriver {
                 heartbeat.is_description_required =
                     self.manager.heartbeat(&input, &CoordinatorGroups(groups), env.random, env.now);
             }
-            (Some(Intercepted::Join(join)), GroupResponse::JoinGroup(first))
-                if first.result == Err(ClassicGroupError::Rebalancing) =>
+            (Some(Intercepted::Join(join)), GroupResponse::JoinGroup(first_attempt))
+                if first_attempt.result == Err(ClassicGroupError::Rebalancing) =>
             {
                 match self.manager.classic_join(&join.group_id, &CoordinatorGroups(groups), env.now)
                 {
@@ -417,29 +417,38 @@ impl TopologyDriver {
                     ClassicJoin::Pending(operation) => {
                         self.pending.insert(
                             operation,
-                            (request, PendingRequest::Join(join, first.clone())),
+                            (request, PendingRequest::Join(join, first_attempt.clone())),
                         );
                     }
                 }
                 return None;
             }
-            (Some(Intercepted::DeleteGroups(mut first)), GroupResponse::DeleteGroups(second)) => {
+            (
+                Some(Intercepted::DeleteGroups(mut first_attempt)),
+                GroupResponse::DeleteGroups(second_attempt),
+            ) => {
                 // Both result lists are in the order of the request.
-                let mut retried = second.drain(..).peekable();
-                for (group_id, result) in &mut first {
-                    if let Some((_, second)) = retried.next_if(|(id, _)| id == group_id) {
-                        *result = second;
+                let mut retried = second_attempt.drain(..).peekable();
+                for (group_id, result) in &mut first_attempt {
+                    if let Some((_, retry_result)) = retried.next_if(|(id, _)| id == group_id) {
+                        *result = retry_result;
                     }
                 }
-                return Some(GroupResponse::DeleteGroups(first));
+                return Some(GroupResponse::DeleteGroups(first_attempt));
             }
-            (None, GroupResponse::DeleteGroups(first)) if first.iter().any(has_description) => {
-                let blocked = first.iter().filter(|it| has_description(it)).map(|(id, _)| &**id);
-                let operation =
-                    self.manager.delete_groups(blocked, &CoordinatorGroups(groups), env.now);
+            (None, GroupResponse::DeleteGroups(first_attempt))
+                if first_attempt.iter().any(has_description) =>
+            {
+                let groups_with_description =
+                    first_attempt.iter().filter(|it| has_description(it)).map(|(id, _)| &**id);
+                let operation = self.manager.delete_groups(
+                    groups_with_description,
+                    &CoordinatorGroups(groups),
+                    env.now,
+                );
                 self.pending.insert(
                     operation,
-                    (request, PendingRequest::DeleteGroups(core::mem::take(first))),
+                    (request, PendingRequest::DeleteGroups(core::mem::take(first_attempt))),
                 );
                 return None;
             }

@@ -12,7 +12,7 @@ use crate::producer::TransactionSupport;
 use crate::time::Timestamp;
 
 /// The first version of `Produce` that may carry Zstandard (KIP-110).
-const ZSTD_VERSION: i16 = 7;
+const FIRST_VERSION_WITH_ZSTD: i16 = 7;
 
 /// The maximum number of record errors in a response.
 ///
@@ -237,28 +237,30 @@ impl LogValidator {
         now: Timestamp,
         codec: &mut dyn RecordCodec,
     ) -> Result<ValidBatch<'a>, LogError> {
-        const ONE_BATCH: LogError = LogError::invalid("a partition's records must be one batch");
+        const NOT_ONE_BATCH: LogError =
+            LogError::invalid("a partition's records must be one batch");
         if records.is_empty() {
-            return Err(ONE_BATCH);
+            return Err(NOT_ONE_BATCH);
         }
-        let (sent, []) = RecordBatch::read_first(records)? else { return Err(ONE_BATCH) };
-        self.check_header(&sent, version)?;
+        let (produced, []) = RecordBatch::read_first(records)? else { return Err(NOT_ONE_BATCH) };
+        self.check_header(&produced, version)?;
         // Validate the producer's record timestamps, even if the header has the `LogAppendTime`
         // flag.
-        let batch = sent.with_create_time();
-        let checked = self.check_records(&batch, now, codec)?;
+        let batch = produced.with_create_time();
+        let record_validator = self.check_records(&batch, now, codec)?;
         let max_timestamp = match self.timestamp_type {
-            TimestampType::CreateTime => checked.max_timestamp,
+            TimestampType::CreateTime => record_validator.max_timestamp,
             TimestampType::LogAppendTime => now,
         };
-        let sent_compression = sent.header().compression;
-        let compression = self.compression.unwrap_or(sent_compression);
+        let produced_compression = produced.header().compression;
+        let compression = self.compression.unwrap_or(produced_compression);
         let timestamp_type = self.timestamp_type;
-        let fields = BatchHeader { compression, timestamp_type, max_timestamp, ..*sent.header() };
+        let fields =
+            BatchHeader { compression, timestamp_type, max_timestamp, ..*produced.header() };
 
-        let (mut header, records) = EncodedHeader::split(&sent);
+        let (mut header, records) = EncodedHeader::split(&produced);
         let mut records = Cow::Borrowed(records);
-        if compression != sent_compression || !checked.has_consecutive_offsets {
+        if compression != produced_compression || !record_validator.has_consecutive_offsets {
             records = Cow::Owned(codec.encode(&batch, compression)?);
             self.check_size(BATCH_HEADER_SIZE.saturating_add(records.len()))?;
         }
@@ -278,7 +280,7 @@ impl LogValidator {
 
     fn check_header(&self, batch: &RecordBatch<'_>, version: i16) -> Result<(), LogError> {
         let header = batch.header();
-        if header.compression == Compression::Zstd && version < ZSTD_VERSION {
+        if header.compression == Compression::Zstd && version < FIRST_VERSION_WITH_ZSTD {
             let reason = "zstd needs version 7 of Produce";
             return Err(LogError::Invalid { code: ErrorCode::UnsupportedCompressionType, reason });
         }
@@ -308,7 +310,7 @@ impl LogValidator {
         now: Timestamp,
         codec: &mut dyn RecordCodec,
     ) -> Result<RecordValidator<'_>, LogError> {
-        let mut check = RecordValidator {
+        let mut record_validator = RecordValidator {
             validator: self,
             now,
             index: 0,
@@ -319,7 +321,7 @@ impl LogValidator {
         };
         if batch.header().compression == Compression::None {
             for record in batch.records()? {
-                check.push(record?.into());
+                record_validator.push(record?.into());
             }
         } else {
             codec.scan(batch, &mut |record| {
@@ -327,13 +329,15 @@ impl LogValidator {
                     let reason = "a record is larger than max.decompressed.message.bytes";
                     return Err(LogError::invalid(reason));
                 }
-                check.push(record);
+                record_validator.push(record);
                 Ok(())
             })?;
         }
-        match check.batch_error {
-            Some((code, reason)) => Err(LogError::Records { code, reason, errors: check.errors }),
-            None => Ok(check),
+        match record_validator.batch_error {
+            Some((code, reason)) => {
+                Err(LogError::Records { code, reason, errors: record_validator.errors })
+            }
+            None => Ok(record_validator),
         }
     }
 }

@@ -131,7 +131,7 @@ impl<T: Flexible> Flexible for Vec<T> {
     }
 
     fn read(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
-        Option::read(reader)?.ok_or(Malformed::Length { field: "an array", length: -1 })
+        Option::read(reader)?.ok_or(Malformed::InvalidLength { field: "an array", length: -1 })
     }
 }
 

@@ -41,10 +41,10 @@ impl<'a> Element<'a> for i32 {
 /// assert_eq!(partitions.iter().sum::<i32>(), 7);
 /// ```
 #[derive(Clone, Copy)]
-pub struct List<'a, T>(Source<'a, T>);
+pub struct List<'a, T>(ListSource<'a, T>);
 
 #[derive(Clone, Copy)]
-enum Source<'a, T> {
+enum ListSource<'a, T> {
     Values(&'a [T]),
     /// `count` encoded elements at the start of `bytes`.
     Bytes {
@@ -71,7 +71,7 @@ impl<'a, T: Element<'a>> List<'a, T> {
         for _ in 0..count {
             T::read(reader, encoding)?;
         }
-        Ok(Some(Self(Source::Bytes { count, bytes, encoding })))
+        Ok(Some(Self(ListSource::Bytes { count, bytes, encoding })))
     }
 
     /// Reads a list.
@@ -81,7 +81,7 @@ impl<'a, T: Element<'a>> List<'a, T> {
         field: &'static str,
     ) -> Result<Self, Malformed> {
         let list = Self::read_nullable(reader, encoding, field)?;
-        list.ok_or(Malformed::Length { field, length: -1 })
+        list.ok_or(Malformed::InvalidLength { field, length: -1 })
     }
 
     /// The elements, in order.
@@ -94,8 +94,8 @@ impl<T> List<'_, T> {
     /// The number of elements.
     pub const fn len(&self) -> usize {
         match self.0 {
-            Source::Values(values) => values.len(),
-            Source::Bytes { count, .. } => count,
+            ListSource::Values(values) => values.len(),
+            ListSource::Bytes { count, .. } => count,
         }
     }
 
@@ -115,12 +115,12 @@ impl<'a, T: Element<'a>> Iterator for ListIter<'a, T> {
     #[inline]
     fn next(&mut self) -> Option<T> {
         match &mut self.0.0 {
-            Source::Values(values) => {
+            ListSource::Values(values) => {
                 let (&first, rest) = values.split_first()?;
                 *values = rest;
                 Some(first)
             }
-            Source::Bytes { count, bytes, encoding } => {
+            ListSource::Bytes { count, bytes, encoding } => {
                 *count = count.checked_sub(1)?;
                 T::read(bytes, *encoding).ok()
             }
@@ -154,19 +154,19 @@ impl<'a, T: Element<'a>> IntoIterator for &List<'a, T> {
 
 impl<T> Default for List<'_, T> {
     fn default() -> Self {
-        Self(Source::Values(&[]))
+        Self(ListSource::Values(&[]))
     }
 }
 
 impl<'a, T> From<&'a [T]> for List<'a, T> {
     fn from(values: &'a [T]) -> Self {
-        Self(Source::Values(values))
+        Self(ListSource::Values(values))
     }
 }
 
 impl<'a, T, const N: usize> From<&'a [T; N]> for List<'a, T> {
     fn from(values: &'a [T; N]) -> Self {
-        Self(Source::Values(values))
+        Self(ListSource::Values(values))
     }
 }
 

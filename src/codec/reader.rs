@@ -9,9 +9,9 @@ pub enum Malformed {
     /// The bytes end within a field.
     Truncated { field: &'static str, needed: usize, remaining: usize },
     /// A varint has more bytes than its type allows.
-    Overlong { field: &'static str },
+    VarintTooLong { field: &'static str },
     /// A length is negative or null, but the field is not nullable.
-    Length { field: &'static str, length: i64 },
+    InvalidLength { field: &'static str, length: i64 },
     /// A string is not UTF-8.
     NotUtf8 { field: &'static str },
 }
@@ -104,7 +104,7 @@ impl<'a> Reader<'a> {
                 return Ok(value);
             }
         }
-        Err(Malformed::Overlong { field })
+        Err(Malformed::VarintTooLong { field })
     }
 
     /// A zigzag varint.
@@ -125,11 +125,11 @@ impl<'a> Reader<'a> {
                 return Ok((value >> 1).cast_signed() ^ -(value & 1).cast_signed());
             }
         }
-        Err(Malformed::Overlong { field })
+        Err(Malformed::VarintTooLong { field })
     }
 
     /// Converts a non-flexible length. Any negative length means null.
-    fn length(length: i64) -> Option<usize> {
+    fn nullable_length(length: i64) -> Option<usize> {
         usize::try_from(length).ok()
     }
 
@@ -139,7 +139,7 @@ impl<'a> Reader<'a> {
         field: &'static str,
     ) -> Result<Option<&'a [u8]>, Malformed> {
         let length = self.int16(field)?;
-        Self::length(length.into()).map(|length| self.take(length, field)).transpose()
+        Self::nullable_length(length.into()).map(|length| self.take(length, field)).transpose()
     }
 
     /// `COMPACT_NULLABLE_BYTES`.
@@ -164,12 +164,12 @@ impl<'a> Reader<'a> {
         &mut self,
         field: &'static str,
     ) -> Result<Option<&'a str>, Malformed> {
-        self.nullable_string_bytes(field)?.map(|bytes| string(bytes, field)).transpose()
+        self.nullable_string_bytes(field)?.map(|bytes| decode_utf8(bytes, field)).transpose()
     }
 
     /// `STRING`.
     pub(crate) fn string(&mut self, field: &'static str) -> Result<&'a str, Malformed> {
-        self.nullable_string(field)?.ok_or(Malformed::Length { field, length: -1 })
+        self.nullable_string(field)?.ok_or(Malformed::InvalidLength { field, length: -1 })
     }
 
     /// `COMPACT_NULLABLE_STRING`.
@@ -177,12 +177,12 @@ impl<'a> Reader<'a> {
         &mut self,
         field: &'static str,
     ) -> Result<Option<&'a str>, Malformed> {
-        self.compact_bytes(field)?.map(|bytes| string(bytes, field)).transpose()
+        self.compact_bytes(field)?.map(|bytes| decode_utf8(bytes, field)).transpose()
     }
 
     /// `COMPACT_STRING`.
     pub(crate) fn compact_string(&mut self, field: &'static str) -> Result<&'a str, Malformed> {
-        self.nullable_compact_string(field)?.ok_or(Malformed::Length { field, length: -1 })
+        self.nullable_compact_string(field)?.ok_or(Malformed::InvalidLength { field, length: -1 })
     }
 
     /// The number of elements of an `ARRAY`, or null. Each element takes at least
@@ -193,7 +193,7 @@ impl<'a> Reader<'a> {
         field: &'static str,
     ) -> Result<Option<usize>, Malformed> {
         let count = self.int32(field)?;
-        Self::length(count.into())
+        Self::nullable_length(count.into())
             .map(|count| self.check_count(count, min_element_size, field))
             .transpose()
     }
@@ -249,6 +249,6 @@ impl<'a> Reader<'a> {
     }
 }
 
-fn string<'a>(bytes: &'a [u8], field: &'static str) -> Result<&'a str, Malformed> {
+fn decode_utf8<'a>(bytes: &'a [u8], field: &'static str) -> Result<&'a str, Malformed> {
     str::from_utf8(bytes).map_err(|_| Malformed::NotUtf8 { field })
 }

@@ -109,9 +109,9 @@ impl From<Malformed> for RecordBatchError {
             Malformed::Truncated { field, needed, remaining } => {
                 Self::Truncated { field, needed, remaining }
             }
-            Malformed::Overlong { field } => Self::VarintTooLong { field },
+            Malformed::VarintTooLong { field } => Self::VarintTooLong { field },
             // Unreachable: batches have no strings, and no length prefixes other than varints.
-            Malformed::Length { field, .. } | Malformed::NotUtf8 { field } => {
+            Malformed::InvalidLength { field, .. } | Malformed::NotUtf8 { field } => {
                 Self::Missing { field }
             }
         }

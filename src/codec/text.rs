@@ -46,7 +46,7 @@ impl<'a> Text<'a> {
         field: &'static str,
     ) -> Result<Self, Malformed> {
         let text = Self::read_nullable(reader, is_flexible, field)?;
-        text.ok_or(Malformed::Length { field, length: -1 })
+        text.ok_or(Malformed::InvalidLength { field, length: -1 })
     }
 
     /// The raw bytes.

@@ -20,19 +20,19 @@ fn saturated_length(length: usize) -> u32 {
 #[inline]
 pub(crate) fn put_uvarint(value: u32, out: &mut Vec<u8>) {
     // Fast path: nearly every varint is one byte.
-    let [low, ..] = value.to_le_bytes();
-    if value < 0x80 { out.push(low) } else { put_multibyte_uvarint(value, out) }
+    let [low_byte, ..] = value.to_le_bytes();
+    if value < 0x80 { out.push(low_byte) } else { put_multibyte_uvarint(value, out) }
 }
 
 fn put_multibyte_uvarint(mut value: u32, out: &mut Vec<u8>) {
     loop {
-        let [low, ..] = value.to_le_bytes();
+        let [low_byte, ..] = value.to_le_bytes();
         value >>= 7;
         if value == 0 {
-            out.push(low & 0x7f);
+            out.push(low_byte & 0x7f);
             return;
         }
-        out.push(low | 0x80);
+        out.push(low_byte | 0x80);
     }
 }
 
@@ -46,12 +46,12 @@ pub(crate) fn put_varint(value: i32, out: &mut Vec<u8>) {
 pub(crate) fn put_varlong(value: i64, out: &mut Vec<u8>) {
     let mut value = ((value << 1) ^ (value >> (i64::BITS - 1))).cast_unsigned();
     while value >= 0x80 {
-        let [low, ..] = value.to_le_bytes();
-        out.push(low | 0x80);
+        let [low_byte, ..] = value.to_le_bytes();
+        out.push(low_byte | 0x80);
         value >>= 7;
     }
-    let [low, ..] = value.to_le_bytes();
-    out.push(low);
+    let [low_byte, ..] = value.to_le_bytes();
+    out.push(low_byte);
 }
 
 /// `NULLABLE_STRING`: at most 32767 bytes.

@@ -5,7 +5,9 @@ use hashbrown::HashMap;
 use tracing::debug;
 
 use super::config::CacheConfig;
-use super::context::{ContextKind, Fetch, FetchContext, PendingFetch, SlotFinder, Uncached, Visit};
+use super::context::{
+    ContextKind, FetchContext, FetchState, PendingFetch, SlotFinder, Uncached, Visit,
+};
 use super::marks::WatchIndex;
 use super::read::{FetchAnswer, PartitionRead};
 use super::request::{FetchMetadata, FetchRequest};
@@ -113,12 +115,13 @@ impl FetchCache {
         names: &impl TopicNames,
         now: Monotonic,
     ) -> FetchContext {
-        let found = self.sessions.find(request.metadata.session_id);
+        let session_key = self.sessions.find(request.metadata.session_id);
         if request.metadata.is_full() {
-            let closed = found.and_then(|key| self.remove(key, Removal::Closed));
-            return FetchContext::full(request, names, self.config.hash_seed, closed);
+            let closed_table = session_key.and_then(|key| self.remove(key, Removal::Closed));
+            return FetchContext::full(request, names, self.config.hash_seed, closed_table);
         }
-        let Some((key, session)) = found.and_then(|it| Some((it, self.sessions.get(it)?))) else {
+        let Some((key, session)) = session_key.and_then(|it| Some((it, self.sessions.get(it)?)))
+        else {
             self.stats.not_found += 1;
             return rejected(request, ErrorCode::FetchSessionIdNotFound);
         };
@@ -133,9 +136,14 @@ impl FetchCache {
         let has_changes = !request.topics.is_empty() || !request.forgotten.is_empty();
         let mut has_grown = false;
         if has_changes || session.cached_size == 0 {
-            let Some(has_added) = self.update(key, request, names) else {
-                let closed = self.remove(key, Removal::Closed);
-                return FetchContext::sessionless(request, names, self.config.hash_seed, closed);
+            let Some(has_added) = self.update_session(key, request, names) else {
+                let closed_table = self.remove(key, Removal::Closed);
+                return FetchContext::sessionless(
+                    request,
+                    names,
+                    self.config.hash_seed,
+                    closed_table,
+                );
             };
             has_grown = has_added;
         }
@@ -160,7 +168,7 @@ impl FetchCache {
     /// Applies a request's requested and forgotten partitions to its session. Returns whether a
     /// partition was added, or `None` if the session is now empty.
     #[inline(never)]
-    fn update(
+    fn update_session(
         &mut self,
         key: u32,
         request: &FetchRequest<'_>,
@@ -172,7 +180,7 @@ impl FetchCache {
             session.update(request, names, &mut delta);
         }
         self.apply_delta(key, &delta);
-        let has_added = !delta.added.is_empty();
+        let has_added = !delta.added_slots.is_empty();
         self.delta = delta;
         let tracks_changes = self.tracks_changes();
         let session = self.sessions.get_mut(key).filter(|session| session.table.len() > 0)?;
@@ -189,10 +197,10 @@ impl FetchCache {
     #[inline(never)]
     fn take_if_over_limit(&mut self, key: u32, partitions: u32) -> Option<Session> {
         let limits = &self.config.limits;
-        let is_within = partitions <= limits.session_partitions
+        let is_within_limits = partitions <= limits.session_partitions
             && self.stats.partitions <= limits.cached_partitions
             && self.stats.bytes <= limits.cached_bytes;
-        if is_within { None } else { self.take(key, Removal::OverLimit) }
+        if is_within_limits { None } else { self.take(key, Removal::OverLimit) }
     }
 
     /// Returns the partitions to read, in the order of the session.
@@ -205,11 +213,13 @@ impl FetchCache {
     #[doc(alias = "foreachPartition")]
     pub fn visit<'a>(&'a mut self, context: &'a FetchContext) -> Visit<'a> {
         match &context.fetch {
-            Fetch::OfSession(pending, _) => match self.sessions.awaiting_mut(pending) {
+            FetchState::OfSession(pending, _) => match self.sessions.awaiting_mut(pending) {
                 Some(session) => session.visit(self.mark_all_count),
-                None => self.shards.detached(pending).map_or_else(Visit::nothing, Visit::all),
+                None => self.shards.detached(pending).map_or_else(Visit::empty, Visit::all),
             },
-            Fetch::Uncached(uncached) => uncached.table().map_or_else(Visit::nothing, Visit::all),
+            FetchState::Uncached(uncached) => {
+                uncached.table().map_or_else(Visit::empty, Visit::all)
+            }
         }
     }
 
@@ -223,11 +233,11 @@ impl FetchCache {
     #[inline]
     fn table<'a>(&'a self, context: &'a FetchContext) -> Option<&'a PartitionTable> {
         match &context.fetch {
-            Fetch::OfSession(pending, _) => match self.sessions.awaiting(pending) {
+            FetchState::OfSession(pending, _) => match self.sessions.awaiting(pending) {
                 Some(session) => Some(&session.table),
                 None => self.shards.detached(pending),
             },
-            Fetch::Uncached(uncached) => uncached.table(),
+            FetchState::Uncached(uncached) => uncached.table(),
         }
     }
 
@@ -238,11 +248,20 @@ impl FetchCache {
     /// O(reads).
     pub fn response_size(&self, context: &FetchContext, reads: &[PartitionRead]) -> u64 {
         let version = context.version();
-        if reads.is_empty() { empty_size(version) } else { self.size_of(context, version, reads) }
+        if reads.is_empty() {
+            empty_size(version)
+        } else {
+            self.nonempty_response_size(context, version, reads)
+        }
     }
 
     #[inline(never)]
-    fn size_of(&self, context: &FetchContext, version: i16, reads: &[PartitionRead]) -> u64 {
+    fn nonempty_response_size(
+        &self,
+        context: &FetchContext,
+        version: i16,
+        reads: &[PartitionRead],
+    ) -> u64 {
         match (self.table(context), context.kind()) {
             (None, _) => empty_size(version),
             (Some(table), ContextKind::Incremental) => table.incremental_size(version, reads),
@@ -269,17 +288,17 @@ impl FetchCache {
         now: Monotonic,
     ) -> FetchAnswer {
         match context.fetch {
-            Fetch::OfSession(pending, _) => match self.sessions.awaiting_mut(&pending) {
+            FetchState::OfSession(pending, _) => match self.sessions.awaiting_mut(&pending) {
                 Some(session) => {
-                    let repeated = session.report(reads, self.mark_all_count);
-                    if repeated > self.config.limits.repeated_partitions as usize {
+                    let repeated_count = session.report(reads, self.mark_all_count);
+                    if repeated_count > self.config.limits.repeated_partitions as usize {
                         self.take(pending.key, Removal::OverLimit);
                     }
                     FetchAnswer::new(ErrorCode::None, pending.session_id)
                 }
                 None => self.finish_late(&pending, reads),
             },
-            Fetch::Uncached(uncached) => self.finish_uncached(uncached, reads, random, now),
+            FetchState::Uncached(uncached) => self.finish_uncached(uncached, reads, random, now),
         }
     }
 
@@ -336,7 +355,7 @@ impl FetchCache {
     #[allow(clippy::needless_pass_by_value, reason = "a context is finished once")]
     pub fn throttle(&mut self, context: FetchContext, throttle_time_ms: i32) -> FetchAnswer {
         let mut error = ErrorCode::None;
-        if let Fetch::OfSession(pending, _) = &context.fetch {
+        if let FetchState::OfSession(pending, _) = &context.fetch {
             if let Some(session) = self.sessions.awaiting_mut(pending) {
                 session.throttle();
             } else if self.shards.take_detached(pending).is_none() {

@@ -6,7 +6,7 @@ use core::slice;
 use super::read::Slot;
 use super::request::{FetchMetadata, FetchParams, FetchRequest, FetcherKind, Profile};
 use super::table::{Entry, PartitionTable};
-use super::topics::{Key, Topic};
+use super::topics::{Topic, TopicKey};
 use crate::error_code::ErrorCode;
 use crate::metadata::TopicNames;
 use crate::topic::{TopicId, TopicName};
@@ -24,11 +24,11 @@ use crate::topic::{TopicId, TopicName};
 #[must_use = "`finish` or `throttle` makes the response"]
 pub struct FetchContext {
     version: i16,
-    pub(super) fetch: Fetch,
+    pub(super) fetch: FetchState,
 }
 
 #[derive(Debug)]
-pub(super) enum Fetch {
+pub(super) enum FetchState {
     /// A request of a cached session, with the session's partition count.
     OfSession(PendingFetch, u32),
     /// Any other request.
@@ -90,21 +90,21 @@ pub enum ContextKind {
 
 impl FetchContext {
     const fn uncached(version: i16, uncached: Uncached) -> Self {
-        Self { version, fetch: Fetch::Uncached(uncached) }
+        Self { version, fetch: FetchState::Uncached(uncached) }
     }
 
-    /// Creates the context of a full request. `closed` is the table of the session that the request
-    /// closed. O(partitions in the request).
+    /// Creates the context of a full request. `closed_table` is the table of the session that the
+    /// request closed. O(partitions in the request).
     pub(super) fn full(
         request: &FetchRequest<'_>,
         names: &impl TopicNames,
         seed: u64,
-        closed: Option<Box<PartitionTable>>,
+        closed_table: Option<Box<PartitionTable>>,
     ) -> Self {
         if request.metadata.epoch == FetchMetadata::FINAL_EPOCH {
-            return Self::sessionless(request, names, seed, closed);
+            return Self::sessionless(request, names, seed, closed_table);
         }
-        let table = PartitionTable::of_request(request, names, seed, closed);
+        let table = PartitionTable::of_request(request, names, seed, closed_table);
         let &FetchRequest { fetcher, profile, principal, .. } = request;
         Self::uncached(
             request.version,
@@ -117,9 +117,9 @@ impl FetchContext {
         request: &FetchRequest<'_>,
         names: &impl TopicNames,
         seed: u64,
-        closed: Option<Box<PartitionTable>>,
+        closed_table: Option<Box<PartitionTable>>,
     ) -> Self {
-        let table = PartitionTable::of_request(request, names, seed, closed);
+        let table = PartitionTable::of_request(request, names, seed, closed_table);
         Self::uncached(request.version, Uncached::Sessionless(table))
     }
 
@@ -128,7 +128,7 @@ impl FetchContext {
     }
 
     pub(super) const fn of_session(version: i16, pending: PendingFetch, partitions: u32) -> Self {
-        Self { version, fetch: Fetch::OfSession(pending, partitions) }
+        Self { version, fetch: FetchState::OfSession(pending, partitions) }
     }
 
     pub(super) const fn over_limit(
@@ -142,10 +142,10 @@ impl FetchContext {
     /// The kind of the request.
     pub const fn kind(&self) -> ContextKind {
         match self.fetch {
-            Fetch::Uncached(Uncached::Error(_)) => ContextKind::Error,
-            Fetch::Uncached(Uncached::Sessionless(_)) => ContextKind::Sessionless,
-            Fetch::Uncached(Uncached::Full(_)) => ContextKind::Full,
-            Fetch::OfSession(..) | Fetch::Uncached(Uncached::OverLimit(_)) => {
+            FetchState::Uncached(Uncached::Error(_)) => ContextKind::Error,
+            FetchState::Uncached(Uncached::Sessionless(_)) => ContextKind::Sessionless,
+            FetchState::Uncached(Uncached::Full(_)) => ContextKind::Full,
+            FetchState::OfSession(..) | FetchState::Uncached(Uncached::OverLimit(_)) => {
                 ContextKind::Incremental
             }
         }
@@ -154,7 +154,7 @@ impl FetchContext {
     /// The error of [`ContextKind::Error`], otherwise [`ErrorCode::None`].
     pub const fn error(&self) -> ErrorCode {
         match self.fetch {
-            Fetch::Uncached(Uncached::Error(error)) => error,
+            FetchState::Uncached(Uncached::Error(error)) => error,
             _ => ErrorCode::None,
         }
     }
@@ -162,9 +162,9 @@ impl FetchContext {
     /// The id of the request's session, or 0.
     pub const fn session_id(&self) -> i32 {
         match &self.fetch {
-            Fetch::OfSession(pending, _) => pending.session_id,
-            Fetch::Uncached(Uncached::OverLimit(session)) => session.session_id,
-            Fetch::Uncached(_) => FetchMetadata::INVALID_SESSION_ID,
+            FetchState::OfSession(pending, _) => pending.session_id,
+            FetchState::Uncached(Uncached::OverLimit(session)) => session.session_id,
+            FetchState::Uncached(_) => FetchMetadata::INVALID_SESSION_ID,
         }
     }
 
@@ -180,8 +180,8 @@ impl FetchContext {
     /// check, not the number of visited partitions.
     pub fn partition_count(&self) -> usize {
         match &self.fetch {
-            &Fetch::OfSession(_, partitions) => partitions as usize,
-            Fetch::Uncached(uncached) => uncached.table().map_or(0, PartitionTable::len),
+            &FetchState::OfSession(_, partitions) => partitions as usize,
+            FetchState::Uncached(uncached) => uncached.table().map_or(0, PartitionTable::len),
         }
     }
 }
@@ -235,7 +235,7 @@ impl<'a> Visit<'a> {
         Self::of_slots(table, table.order.as_slice())
     }
 
-    pub(super) fn nothing() -> Self {
+    pub(super) fn empty() -> Self {
         Self { entries: &[], topics: &[], slots: [].iter() }
     }
 }
@@ -290,7 +290,7 @@ impl<'a> SlotFinder<'a> {
     #[inline]
     pub fn find(&mut self, topic_id: TopicId, topic: &str, partition: i32) -> Option<Slot> {
         let table = self.table?;
-        let key = Key::new(table.topics.uses_ids, &topic_id, topic);
+        let key = TopicKey::new(table.topics.uses_ids, &topic_id, topic);
         let is_match = |&index: &u32| table.topics.get(index).is_some_and(|it| key.matches(it));
         let index = match self.topic.filter(is_match) {
             Some(index) => index,

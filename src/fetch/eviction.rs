@@ -17,17 +17,17 @@ impl FetchCache {
     /// shard's session id range, or `None` if a limit is reached or no session can be evicted.
     pub(super) fn reserve_session_slot(
         &mut self,
-        new: &NewSession,
+        new_session: &NewSession,
         now: Monotonic,
         evicted: &mut Option<Evicted>,
     ) -> Option<Range<i32>> {
         let limits = &self.config.limits;
-        let partitions = new.table.len() as u64;
-        let bytes = Session::bytes(&new.table, self.tracks_changes());
+        let partitions = new_session.table.len() as u64;
+        let bytes = Session::bytes(&new_session.table, self.tracks_changes());
         if partitions > u64::from(limits.session_partitions)
             || self.stats.partitions.saturating_add(partitions) > limits.cached_partitions
             || self.stats.bytes.saturating_add(bytes) > limits.cached_bytes
-            || self.session_count_of(new.principal) >= limits.principal_sessions
+            || self.session_count_of(new_session.principal) >= limits.principal_sessions
         {
             return None;
         }
@@ -35,9 +35,9 @@ impl FetchCache {
         let shard = self.shards.all.get(index)?;
         let ids = shard.ids.clone();
         if shard.sessions >= self.config.shard_slots() {
-            let is_privileged = new.fetcher == FetcherKind::Follower;
-            let size = as_u32(new.table.len());
-            let (key, reason) = self.victim(index, is_privileged, size, now)?;
+            let is_privileged = new_session.fetcher == FetcherKind::Follower;
+            let size = as_u32(new_session.table.len());
+            let (key, reason) = self.select_victim(index, is_privileged, size, now)?;
             let &Session { id: session_id, principal, .. } = self.sessions.get(key)?;
             *evicted = Some(Evicted { session_id, principal, reason });
             self.remove(key, Removal::Evicted(reason));
@@ -52,7 +52,7 @@ impl FetchCache {
 
     /// Selects the session to evict from a full shard for a new session with this privilege and
     /// size.
-    fn victim(
+    fn select_victim(
         &mut self,
         shard: usize,
         is_privileged: bool,
@@ -68,7 +68,7 @@ impl FetchCache {
             }));
             self.shards.has_eviction_order = true;
         }
-        while let Some((used, id)) = order.stale(now) {
+        while let Some((used, id)) = order.stale_candidate(now) {
             let key = self.sessions.find(id)?;
             let session = self.sessions.get_mut(key)?;
             if session.last_used == used {
@@ -93,7 +93,7 @@ impl FetchCache {
 }
 
 /// The sort key for eviction by priority, lowest first: privilege, partition count, session id.
-type Rank = (bool, u32, i32);
+type EvictionRank = (bool, u32, i32);
 
 /// The orders in which the sessions of a shard are evicted.
 ///
@@ -113,9 +113,9 @@ pub(super) struct EvictionOrder {
 struct Orders {
     by_last_used: BTreeSet<(Monotonic, i32)>,
     /// The sessions that any new session may evict.
-    evictable_by_all: BTreeSet<Rank>,
+    evictable_by_all: BTreeSet<EvictionRank>,
     /// The sessions that a new privileged session may evict.
-    evictable_by_privileged: BTreeSet<Rank>,
+    evictable_by_privileged: BTreeSet<EvictionRank>,
 }
 
 /// A session's sort keys in the eviction orders. Valid while the orders are maintained.
@@ -210,7 +210,7 @@ impl EvictionOrder {
     /// Returns the least recently used session, if it is stale by its stored timestamp. If the
     /// session was used after that timestamp, call [`update_last_used`](Self::update_last_used) and
     /// retry.
-    pub(super) fn stale(&self, now: Monotonic) -> Option<(Monotonic, i32)> {
+    pub(super) fn stale_candidate(&self, now: Monotonic) -> Option<(Monotonic, i32)> {
         let &(used, id) = self.orders.as_ref()?.by_last_used.first()?;
         self.exceeds_threshold(used, now).then_some((used, id))
     }

@@ -15,7 +15,7 @@ use super::read::Slot;
 use super::request::{FetcherKind, Profile};
 use super::session::Session;
 use super::table::{NIL, TableDelta, as_u32};
-use super::topics::{Key, UNWATCHED};
+use super::topics::{TopicKey, UNWATCHED};
 use super::tracking::TrackingState;
 use crate::slab::Slab;
 use crate::time::Monotonic;
@@ -132,7 +132,7 @@ impl FetchCache {
     ) -> Option<Monotonic> {
         let session = self.sessions.get(self.sessions.find(session_id)?)?;
         let table = &session.table;
-        let topic = table.find_topic(Key::new(session.uses_topic_ids, &topic_id, topic))?;
+        let topic = table.find_topic(TopicKey::new(session.uses_topic_ids, &topic_id, topic))?;
         let entry = table.entry(table.find_in_topic(topic, partition)?)?;
         let visits = session.visits.as_ref()?;
         if entry.state() == TrackingState::Clean { visits.last_skipped_at() } else { None }
@@ -146,11 +146,11 @@ impl FetchCache {
     /// if it has shrunk.
     pub(super) fn apply_delta(&mut self, session_key: u32, delta: &TableDelta) {
         if self.tracks_changes() {
-            for &slot in &delta.added {
+            for &slot in &delta.added_slots {
                 self.watch(session_key, Slot(slot));
             }
         }
-        for &topic in &delta.emptied {
+        for &topic in &delta.emptied_topics {
             self.unwatch(session_key, topic);
             if let Some(session) = self.sessions.get_mut(session_key) {
                 session.table.topics.release(topic);
@@ -291,7 +291,7 @@ const fn filter_bit(partition: i32) -> NonZeroU64 {
 
 impl WatchIndex {
     /// The maximum number of bytes that a topic of a session takes in this index.
-    pub(super) const BYTES: usize =
+    pub(super) const BYTES_PER_TOPIC: usize =
         2 * size_of::<Option<Watcher>>() + (size_of::<WatchedTopic>() + 1) * 16 / 7;
 
     pub(super) fn new(seed: u64) -> Self {
@@ -303,43 +303,45 @@ impl WatchIndex {
     /// [`add_partition`](Self::add_partition) and [`remove`](Self::remove) take.
     fn insert(&mut self, key: WatchKey, session: u32, topic: u32, partition: i32) -> u32 {
         let partitions = filter_bit(partition);
-        let watch =
+        let watcher_key =
             self.watchers.insert(Watcher { session, topic, partitions, next: NIL, previous: NIL });
         let hasher = &self.hasher;
         let rehash = |topic: &WatchedTopic| topic.key.hash(hasher);
         match self.topics.entry(key.hash(hasher), |topic| topic.key == key, rehash) {
             Entry::Occupied(mut topic) => {
-                let second = core::mem::replace(&mut topic.get_mut().first, watch);
-                self.link(watch, second);
+                let old_first = core::mem::replace(&mut topic.get_mut().first, watcher_key);
+                self.link(watcher_key, old_first);
             }
-            Entry::Vacant(free) => {
+            Entry::Vacant(vacant) => {
                 self.by_name_count += usize::from(key.is_name());
-                free.insert(WatchedTopic { key, first: watch });
+                vacant.insert(WatchedTopic { key, first: watcher_key });
             }
         }
-        watch
+        watcher_key
     }
 
-    /// Links `next` after `one`. Either may be `NIL`.
-    fn link(&mut self, one: u32, next: u32) {
-        if let Some(one) = self.watchers.get_mut(one) {
-            one.next = next;
+    /// Links `next` after `previous`. Either may be `NIL`.
+    fn link(&mut self, previous: u32, next: u32) {
+        if let Some(previous) = self.watchers.get_mut(previous) {
+            previous.next = next;
         }
         if let Some(next) = self.watchers.get_mut(next) {
-            next.previous = one;
+            next.previous = previous;
         }
     }
 
     /// Adds a partition to a watcher's Bloom filter.
-    fn add_partition(&mut self, watch: u32, partition: i32) {
-        if let Some(watcher) = self.watchers.get_mut(watch) {
+    fn add_partition(&mut self, watcher_key: u32, partition: i32) {
+        if let Some(watcher) = self.watchers.get_mut(watcher_key) {
             watcher.partitions |= filter_bit(partition);
         }
     }
 
     /// Removes a watcher. `key` is the topic key with which it was inserted.
-    fn remove(&mut self, watch: u32, key: &WatchKey) {
-        let Some(Watcher { next, previous, .. }) = self.watchers.remove(watch) else { return };
+    fn remove(&mut self, watcher_key: u32, key: &WatchKey) {
+        let Some(Watcher { next, previous, .. }) = self.watchers.remove(watcher_key) else {
+            return;
+        };
         self.link(previous, next);
         if previous == NIL
             && let Ok(mut topic) =
@@ -359,26 +361,26 @@ impl WatchIndex {
     /// The watchers that may have this partition, looked up by topic id and by topic name.
     #[inline]
     fn watchers(&self, id: TopicId, name: &str, partition: i32) -> impl Iterator<Item = &Watcher> {
-        let by_id = self.first(id.seeded_hash(&self.hasher), |key| match key {
+        let by_id = self.first_watcher(id.seeded_hash(&self.hasher), |key| match key {
             WatchKey::Id(other) => *other == id,
             WatchKey::Name(_) => false,
         });
-        let by_name = if self.by_name_count == 0 { None } else { self.first_by_name(name) };
+        let by_name = if self.by_name_count == 0 { None } else { self.first_watcher_by_name(name) };
         let list = |first| successors(first, |it: &&Watcher| self.watchers.get(it.next));
         let bit = filter_bit(partition).get();
         list(by_id).chain(list(by_name)).filter(move |it| it.partitions.get() & bit != 0)
     }
 
     #[inline(never)]
-    fn first_by_name(&self, name: &str) -> Option<&Watcher> {
-        self.first(self.hasher.hash_one(name), |key| match key {
+    fn first_watcher_by_name(&self, name: &str) -> Option<&Watcher> {
+        self.first_watcher(self.hasher.hash_one(name), |key| match key {
             WatchKey::Id(_) => false,
             WatchKey::Name(other) => **other == *name,
         })
     }
 
     #[inline]
-    fn first(&self, hash: u64, is_match: impl Fn(&WatchKey) -> bool) -> Option<&Watcher> {
+    fn first_watcher(&self, hash: u64, is_match: impl Fn(&WatchKey) -> bool) -> Option<&Watcher> {
         let topic = self.topics.find(hash, |topic| is_match(&topic.key))?;
         self.watchers.get(topic.first)
     }
@@ -458,20 +460,20 @@ mod tests {
             for (topic, operation) in (0..).zip(operations) {
                 match operation {
                     Operation::Insert { key: key_index, session, partition } => {
-                        let watch = index.insert(key(key_index), session, topic, partition);
+                        let watcher = index.insert(key(key_index), session, topic, partition);
                         let partitions = BTreeSet::from([partition]);
-                        expected.insert((session, topic), (key_index, watch, partitions));
+                        expected.insert((session, topic), (key_index, watcher, partitions));
                     }
                     Operation::AddPartition { choice, partition } => {
                         let Some(at) = nth(&expected, choice) else { continue };
-                        let (_, watch, partitions) = expected.get_mut(&at).unwrap();
-                        index.add_partition(*watch, partition);
+                        let (_, watcher, partitions) = expected.get_mut(&at).unwrap();
+                        index.add_partition(*watcher, partition);
                         partitions.insert(partition);
                     }
                     Operation::Remove { choice } => {
                         let Some(at) = nth(&expected, choice) else { continue };
-                        let (key_index, watch, _) = expected.remove(&at).unwrap();
-                        index.remove(watch, &key(key_index));
+                        let (key_index, watcher, _) = expected.remove(&at).unwrap();
+                        index.remove(watcher, &key(key_index));
                     }
                 }
                 for (key_index, partition) in (0..6).flat_map(|key| [(key, 0), (key, 3), (key, -1), (key, 64)]) {

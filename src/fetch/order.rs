@@ -20,7 +20,7 @@ pub(super) struct Order {
 }
 
 /// The number of holes that is tolerated regardless of the number of slots.
-const SPARE_HOLES: usize = 16;
+const TOLERATED_HOLES: usize = 16;
 
 impl Order {
     pub(super) fn with_capacity(slots: usize) -> Self {
@@ -77,16 +77,16 @@ impl Order {
         }
     }
 
-    /// Removes the holes if they outnumber the `live` slots. Calls `moved` with each slot whose
-    /// position may have changed, and its new position. Amortised O(1) per removal.
-    pub(super) fn remove_holes(&mut self, live: usize, mut moved: impl FnMut(Slot, u32)) {
-        if self.slots.len() <= 2 * live + SPARE_HOLES {
+    /// Removes the holes if they outnumber the `live_count` slots. Calls `on_moved` with each slot
+    /// whose position may have changed, and its new position. Amortised O(1) per removal.
+    pub(super) fn remove_holes(&mut self, live_count: usize, mut on_moved: impl FnMut(Slot, u32)) {
+        if self.slots.len() <= 2 * live_count + TOLERATED_HOLES {
             return;
         }
         self.slots.drain(..self.leading_holes);
         self.first_position = self.first_position.wrapping_add(as_u32(self.leading_holes));
         self.leading_holes = 0;
-        if self.slots.len() == live {
+        if self.slots.len() == live_count {
             return;
         }
         let mut position = self.first_position;
@@ -94,7 +94,7 @@ impl Order {
             if slot == NIL {
                 return false;
             }
-            moved(Slot(slot), position);
+            on_moved(Slot(slot), position);
             position = position.wrapping_add(1);
             true
         });
@@ -154,7 +154,7 @@ mod tests {
                         order.remove_holes(model.len(), |slot, position| {
                             positions.insert(slot.0, position);
                         });
-                        prop_assert!(order.slots.len() <= 2 * model.len() + SPARE_HOLES);
+                        prop_assert!(order.slots.len() <= 2 * model.len() + TOLERATED_HOLES);
                     }
                 }
                 let slots: Vec<u32> = order.iter().map(|slot| slot.0).collect();

@@ -81,26 +81,26 @@ impl PartitionRead {
     /// Records that the read has a preferred read replica (KIP-392).
     #[must_use]
     pub const fn with_preferred_replica(self) -> Self {
-        self.with(PREFERRED_REPLICA)
+        self.with_flag(PREFERRED_REPLICA)
     }
 
     /// Records that the read has a diverging epoch (KIP-595).
     #[must_use]
     pub const fn with_diverging_epoch(self) -> Self {
-        self.with(DIVERGING_EPOCH)
+        self.with_flag(DIVERGING_EPOCH)
     }
 
     /// Records that the read has a `currentLeader` (KIP-951), which affects only the response's
     /// size.
     #[must_use]
     pub const fn with_current_leader(self) -> Self {
-        self.with(CURRENT_LEADER)
+        self.with_flag(CURRENT_LEADER)
     }
 
     /// Records that the read has a snapshot id, which affects only the response's size.
     #[must_use]
     pub const fn with_snapshot_id(self) -> Self {
-        self.with(SNAPSHOT_ID)
+        self.with_flag(SNAPSHOT_ID)
     }
 
     /// Sets the number of aborted transactions, which affects only the response's size. Without
@@ -108,7 +108,7 @@ impl PartitionRead {
     #[must_use]
     pub const fn with_aborted_transactions(mut self, count: u32) -> Self {
         self.aborted_transactions = count;
-        self.with(ABORTED_TRANSACTIONS)
+        self.with_flag(ABORTED_TRANSACTIONS)
     }
 
     /// Makes the session's next request visit the partition even if it is not marked.
@@ -117,26 +117,26 @@ impl PartitionRead {
     /// for a follower that is not in the ISR.
     #[must_use]
     pub const fn with_revisit(self) -> Self {
-        self.with(REVISIT)
+        self.with_flag(REVISIT)
     }
 
-    const fn with(mut self, flag: u16) -> Self {
+    const fn with_flag(mut self, flag: u16) -> Self {
         self.flags |= flag;
         self
     }
 
-    const fn has(self, flag: u16) -> bool {
+    const fn has_flag(self, flag: u16) -> bool {
         self.flags & flag != 0
     }
 
     /// Whether the fetcher is redirected: to a preferred read replica, or to a diverging epoch.
     pub(super) const fn redirects(&self) -> bool {
-        self.has(PREFERRED_REPLICA | DIVERGING_EPOCH)
+        self.has_flag(PREFERRED_REPLICA | DIVERGING_EPOCH)
     }
 
     /// Whether the read has a rarely set field that affects the response's size.
     pub(super) const fn has_rare_fields(&self) -> bool {
-        self.has(DIVERGING_EPOCH | CURRENT_LEADER | SNAPSHOT_ID | ABORTED_TRANSACTIONS)
+        self.has_flag(DIVERGING_EPOCH | CURRENT_LEADER | SNAPSHOT_ID | ABORTED_TRANSACTIONS)
     }
 
     /// The slot of the partition that was read.
@@ -166,38 +166,38 @@ impl PartitionRead {
 
     /// The number of aborted transactions, `None` if the list is null.
     pub const fn aborted_transactions(&self) -> Option<u32> {
-        if self.has(ABORTED_TRANSACTIONS) { Some(self.aborted_transactions) } else { None }
+        if self.has_flag(ABORTED_TRANSACTIONS) { Some(self.aborted_transactions) } else { None }
     }
 
     /// Whether there is a preferred read replica.
     pub const fn has_preferred_replica(&self) -> bool {
-        self.has(PREFERRED_REPLICA)
+        self.has_flag(PREFERRED_REPLICA)
     }
 
     /// Whether there is a diverging epoch.
     pub const fn has_diverging_epoch(&self) -> bool {
-        self.has(DIVERGING_EPOCH)
+        self.has_flag(DIVERGING_EPOCH)
     }
 
     /// Whether there is a `currentLeader`.
     pub const fn has_current_leader(&self) -> bool {
-        self.has(CURRENT_LEADER)
+        self.has_flag(CURRENT_LEADER)
     }
 
     /// Whether there is a snapshot id.
     pub const fn has_snapshot_id(&self) -> bool {
-        self.has(SNAPSHOT_ID)
+        self.has_flag(SNAPSHOT_ID)
     }
 
     /// Whether the session's next request visits the partition even if nothing marks it.
     pub const fn is_revisited(&self) -> bool {
-        self.has(REVISIT)
+        self.has_flag(REVISIT)
     }
 
     /// Whether the response includes this partition. Set by
     /// [`FetchCache::finish`](super::FetchCache::finish).
     pub const fn is_included(&self) -> bool {
-        self.has(INCLUDED)
+        self.has_flag(INCLUDED)
     }
 
     pub(super) const fn set_included(&mut self, included: bool) {

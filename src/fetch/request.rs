@@ -259,7 +259,8 @@ impl FetchRequest<'_> {
         forgotten: impl IntoIterator<Item = (TopicId, &'t str, i32)>,
         f: impl FnOnce(&FetchRequest<'_>) -> R,
     ) -> R {
-        let (requested, forgotten) = (ByTopic::new(requested), ByTopic::new(forgotten));
+        let (requested, forgotten) =
+            (PartitionsByTopic::new(requested), PartitionsByTopic::new(forgotten));
         let topics =
             requested.topics().map(|(id, name, partitions)| RequestTopic { id, name, partitions });
         let topics: Vec<_> = topics.collect();
@@ -279,13 +280,13 @@ impl FetchRequest<'_> {
 }
 
 /// A list of partitions, in which adjacent partitions of one topic are grouped.
-struct ByTopic<'t, P> {
+struct PartitionsByTopic<'t, P> {
     /// Each topic with the end index of its range in `partitions`.
     topics: Vec<(TopicId, &'t str, usize)>,
     partitions: Vec<P>,
 }
 
-impl<'t, P> ByTopic<'t, P> {
+impl<'t, P> PartitionsByTopic<'t, P> {
     fn new(list: impl IntoIterator<Item = (TopicId, &'t str, P)>) -> Self {
         let (mut topics, mut partitions) = (Vec::<(TopicId, &str, usize)>::new(), Vec::new());
         for (id, name, partition) in list {

@@ -49,11 +49,11 @@ impl Reported {
 #[inline]
 pub fn inclusion(reported: Reported, read: &PartitionRead) -> (bool, Reported) {
     let has_failed = read.error() != ErrorCode::None;
-    let reports = Reported {
+    let newly_reported = Reported {
         high_watermark: if has_failed { -1 } else { read.high_watermark() },
         log_start_offset: read.log_start_offset(),
     };
-    (must_respond(reported, read), reports)
+    (must_respond(reported, read), newly_reported)
 }
 
 #[inline]
@@ -121,7 +121,7 @@ impl PartitionTable {
         // Partitions that return records in every fetch are already contiguous at the end of the
         // order, in the order of the reads, and need not move.
         let end = self.order.end();
-        let (mut runs, mut run_end, mut repeated) = (0_usize, end, 0);
+        let (mut contiguous_runs, mut run_end, mut repeated_count) = (0_usize, end, 0);
         for read in &mut *reads {
             read.set_included(false);
             let Some(entry) = self.entries.get_mut(read.slot().as_usize()) else { continue };
@@ -129,19 +129,19 @@ impl PartitionTable {
                 let (_, reported) = inclusion(entry.reported, read);
                 read.set_included(true);
                 if read.records_size() > 0 {
-                    runs += usize::from(entry.position != run_end);
+                    contiguous_runs += usize::from(entry.position != run_end);
                     run_end = entry.position.wrapping_add(1);
                 } else {
-                    repeated += usize::from(entry.reported == reported);
+                    repeated_count += usize::from(entry.reported == reported);
                 }
                 entry.reported = reported;
             }
             on_entry(entry, read);
         }
-        if runs > 1 || run_end != end {
+        if contiguous_runs > 1 || run_end != end {
             self.move_to_end(reads);
         }
-        repeated
+        repeated_count
     }
 
     /// [`report`](Self::report) without change tracking.
@@ -166,10 +166,10 @@ impl PartitionTable {
     /// Prepares the table for a new session: keeps the partitions that were read, in the order of
     /// the reads, and stores their reported offsets. The response includes all of these partitions.
     pub(super) fn report_all(&mut self, reads: &mut [PartitionRead]) {
-        let mut in_order = self.order.as_slice().iter();
+        let mut ordered_slots = self.order.as_slice().iter();
         let mut is_in_order = true;
         for read in &mut *reads {
-            is_in_order &= in_order.next() == Some(&read.slot().0);
+            is_in_order &= ordered_slots.next() == Some(&read.slot().0);
             let entry = self.entries.get_mut(read.slot().as_usize()).filter(|it| it.is_live());
             read.set_included(entry.is_some());
             if let Some(entry) = entry {
@@ -179,7 +179,7 @@ impl PartitionTable {
                 };
             }
         }
-        if !is_in_order || in_order.next().is_some() {
+        if !is_in_order || ordered_slots.next().is_some() {
             self.reorder(reads);
         }
     }
@@ -202,55 +202,55 @@ impl PartitionTable {
 }
 
 /// The first flexible version: lengths are varints and structs end with tagged fields.
-const FIRST_FLEXIBLE: i16 = 12;
+const FIRST_FLEXIBLE_VERSION: i16 = 12;
 /// From this version on responses have the same fields.
-const LAST_LAYOUT: i16 = FIRST_VERSION_WITH_TOPIC_IDS;
+const LAST_LAYOUT_VERSION: i16 = FIRST_VERSION_WITH_TOPIC_IDS;
 
 /// The size in bytes of each part of a response, in one version of the Fetch API.
 #[derive(Clone, Copy, Debug)]
-struct Sizes {
+struct ResponseSizes {
     is_flexible: bool,
     has_topic_ids: bool,
     /// A response without topics.
-    empty: u8,
+    empty_response: u8,
     /// A topic without its name and its partitions.
     topic: u8,
     /// A partition without records and without the rarely set fields.
     partition: u8,
     /// An aborted transaction.
-    aborted: u8,
+    aborted_transaction: u8,
 }
 
 /// The sizes, indexed by version.
 #[allow(clippy::indexing_slicing, clippy::cast_sign_loss, reason = "evaluated at compile time")]
-static SIZES: [Sizes; LAST_LAYOUT as usize + 1] = {
-    let mut sizes = [Sizes::new(0); LAST_LAYOUT as usize + 1];
+static SIZES_BY_VERSION: [ResponseSizes; LAST_LAYOUT_VERSION as usize + 1] = {
+    let mut sizes = [ResponseSizes::new(0); LAST_LAYOUT_VERSION as usize + 1];
     let mut version = 1;
-    while version <= LAST_LAYOUT {
-        sizes[version as usize] = Sizes::new(version);
+    while version <= LAST_LAYOUT_VERSION {
+        sizes[version as usize] = ResponseSizes::new(version);
         version += 1;
     }
     sizes
 };
 
-impl Sizes {
+impl ResponseSizes {
     #[inline]
     fn of(version: i16) -> &'static Self {
-        let [.., last] = &SIZES;
-        SIZES.get(usize::from(version.cast_unsigned())).unwrap_or(last)
+        let [.., last] = &SIZES_BY_VERSION;
+        SIZES_BY_VERSION.get(usize::from(version.cast_unsigned())).unwrap_or(last)
     }
 
     const fn new(version: i16) -> Self {
-        let is_flexible = version >= FIRST_FLEXIBLE;
+        let is_flexible = version >= FIRST_FLEXIBLE_VERSION;
         let has_topic_ids = version >= FIRST_VERSION_WITH_TOPIC_IDS;
         // The length prefix and the number of topics.
-        let mut empty = if is_flexible { 4 + 1 } else { 4 + 4 };
+        let mut empty_response = if is_flexible { 4 + 1 } else { 4 + 4 };
         // The throttle time, then the error and the session's id.
         if version >= 1 {
-            empty += 4;
+            empty_response += 4;
         }
         if version >= 7 {
-            empty += 6;
+            empty_response += 6;
         }
         // The topic's id or the length of its name, and the number of partitions.
         let mut topic = match (has_topic_ids, is_flexible) {
@@ -280,16 +280,16 @@ impl Sizes {
         };
         if is_flexible {
             // The tagged fields.
-            empty += 1;
+            empty_response += 1;
             topic += 1;
             partition += 1;
         }
-        let aborted = match version {
+        let aborted_transaction = match version {
             ..4 => 0,
-            4..FIRST_FLEXIBLE => 16,
+            4..FIRST_FLEXIBLE_VERSION => 16,
             _ => 17,
         };
-        Self { is_flexible, has_topic_ids, empty, topic, partition, aborted }
+        Self { is_flexible, has_topic_ids, empty_response, topic, partition, aborted_transaction }
     }
 
     /// The extra bytes that a length or count takes, compared with a value below 127.
@@ -301,8 +301,9 @@ impl Sizes {
     /// The size of the rarely set fields.
     #[cold]
     fn rare_fields_size(self, read: &PartitionRead) -> u64 {
-        let aborted = read.aborted_transactions().map_or(0, u64::from);
-        let mut bytes = u64::from(self.aborted) * aborted + self.extra_length_bytes(aborted);
+        let aborted_count = read.aborted_transactions().map_or(0, u64::from);
+        let mut bytes = u64::from(self.aborted_transaction) * aborted_count
+            + self.extra_length_bytes(aborted_count);
         if !self.is_flexible {
             return bytes;
         }
@@ -324,7 +325,7 @@ const fn compact_length_size(count: u64) -> u64 {
 /// The size of a response without partitions.
 #[inline]
 pub(super) fn empty_size(version: i16) -> u64 {
-    Sizes::of(version).empty.into()
+    ResponseSizes::of(version).empty_response.into()
 }
 
 impl PartitionTable {
@@ -344,7 +345,7 @@ impl PartitionTable {
         reads: &[PartitionRead],
         must_respond: impl Fn(&Entry, &PartitionRead) -> bool,
     ) -> u64 {
-        let sizes = Sizes::of(version);
+        let sizes = ResponseSizes::of(version);
         let (mut bytes, mut topics, mut partitions) = (0, 0, 0);
         // The current topic of the response, and the number of partitions before it.
         let (mut current_topic, mut topic_start) = (NIL, 0);
@@ -377,12 +378,12 @@ impl PartitionTable {
         }
         bytes +=
             sizes.extra_length_bytes(partitions - topic_start) + sizes.extra_length_bytes(topics);
-        u64::from(sizes.empty) + partitions * u64::from(sizes.partition) + bytes
+        u64::from(sizes.empty_response) + partitions * u64::from(sizes.partition) + bytes
     }
 
     /// The size of a topic without its partitions.
     #[inline]
-    fn topic_size(&self, sizes: Sizes, topic: u32) -> u64 {
+    fn topic_size(&self, sizes: ResponseSizes, topic: u32) -> u64 {
         if sizes.has_topic_ids {
             return sizes.topic.into();
         }

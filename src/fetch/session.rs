@@ -54,8 +54,13 @@ pub(super) struct Session {
 }
 
 impl Session {
-    pub(super) fn new(id: i32, new: NewSession, visits: Option<VisitList>, now: Monotonic) -> Self {
-        let NewSession { table, fetcher, profile, principal } = new;
+    pub(super) fn new(
+        id: i32,
+        new_session: NewSession,
+        visits: Option<VisitList>,
+        now: Monotonic,
+    ) -> Self {
+        let NewSession { table, fetcher, profile, principal } = new_session;
         Self {
             key: 0,
             generation: 0,
@@ -81,9 +86,11 @@ impl Session {
     /// An upper bound on the memory of a session with this table, including its entries in the
     /// indexes. It assumes that the vectors that all sessions share are half empty.
     pub(super) fn bytes(table: &PartitionTable, tracks_changes: bool) -> u64 {
-        let mut bytes = 2 * size_of::<Option<Self>>() + SessionIds::BYTES + table.bytes();
+        let mut bytes =
+            2 * size_of::<Option<Self>>() + SessionIds::BYTES_PER_SESSION + table.bytes();
         if tracks_changes {
-            bytes += VisitList::bytes(table) + table.topics.as_slice().len() * WatchIndex::BYTES;
+            bytes += VisitList::bytes(table)
+                + table.topics.as_slice().len() * WatchIndex::BYTES_PER_TOPIC;
         }
         bytes as u64
     }
@@ -100,7 +107,7 @@ impl Session {
         self.table.remove_holes();
         self.has_unresolved_topics = self.table.topics.has_unresolved();
         if let Some(visits) = &mut self.visits {
-            for slot in delta.added.iter().chain(&delta.altered).copied().map(Slot) {
+            for slot in delta.added_slots.iter().chain(&delta.updated_slots).copied().map(Slot) {
                 if let Some(entry) = self.table.entry_mut(slot) {
                     visits.mark(slot, entry);
                 }
@@ -271,15 +278,15 @@ pub(super) struct SessionIds {
     len: usize,
 }
 
-const FREE: (i32, u32) = (0, 0);
+const FREE_CELL: (i32, u32) = (0, 0);
 
 impl SessionIds {
     /// The maximum number of bytes that a session takes in this table.
-    pub(super) const BYTES: usize = size_of::<(i32, u32)>() * 8 / 3;
+    pub(super) const BYTES_PER_SESSION: usize = size_of::<(i32, u32)>() * 8 / 3;
 
     /// The cell where the search for an id starts.
     #[inline]
-    const fn start(id: i32) -> usize {
+    const fn home_cell(id: i32) -> usize {
         // The upper bits of the product depend on all bits of the id.
         let product = (id.cast_unsigned() as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         (product >> 32) as usize
@@ -287,21 +294,21 @@ impl SessionIds {
 
     /// The cell that holds the id, or the free cell where it would be inserted.
     #[inline]
-    fn cell(&self, id: i32) -> Option<(usize, (i32, u32))> {
+    fn find_cell(&self, id: i32) -> Option<(usize, (i32, u32))> {
         let mask = self.cells.len().wrapping_sub(1);
-        let mut at = Self::start(id) & mask;
+        let mut index = Self::home_cell(id) & mask;
         loop {
-            let &cell = self.cells.get(at)?;
-            if cell.0 == id || cell == FREE {
-                return Some((at, cell));
+            let &cell = self.cells.get(index)?;
+            if cell.0 == id || cell == FREE_CELL {
+                return Some((index, cell));
             }
-            at = (at + 1) & mask;
+            index = (index + 1) & mask;
         }
     }
 
     #[inline]
     pub(super) fn find(&self, id: i32) -> Option<u32> {
-        let (_, (found, key)) = self.cell(id)?;
+        let (_, (found, key)) = self.find_cell(id)?;
         (found == id && id != 0).then_some(key)
     }
 
@@ -311,46 +318,48 @@ impl SessionIds {
         if 4 * self.len > 3 * self.cells.len() {
             self.grow();
         }
-        if let Some((at, _)) = self.cell(id) {
-            self.set(at, (id, key));
+        if let Some((index, _)) = self.find_cell(id) {
+            self.set(index, (id, key));
         }
     }
 
-    fn set(&mut self, at: usize, cell: (i32, u32)) {
-        if let Some(it) = self.cells.get_mut(at) {
+    fn set(&mut self, index: usize, cell: (i32, u32)) {
+        if let Some(it) = self.cells.get_mut(index) {
             *it = cell;
         }
     }
 
     fn grow(&mut self) {
         let size = (2 * self.cells.len()).max(8);
-        for cell in core::mem::replace(&mut self.cells, alloc::vec![FREE; size]) {
-            if cell != FREE
-                && let Some((at, _)) = self.cell(cell.0)
+        for cell in core::mem::replace(&mut self.cells, alloc::vec![FREE_CELL; size]) {
+            if cell != FREE_CELL
+                && let Some((index, _)) = self.find_cell(cell.0)
             {
-                self.set(at, cell);
+                self.set(index, cell);
             }
         }
     }
 
     /// Removes an id, which must be present.
     pub(super) fn remove(&mut self, id: i32) {
-        let Some((mut free, _)) = self.cell(id) else { return };
+        let Some((mut free_index, _)) = self.find_cell(id) else { return };
         self.len -= 1;
         let mask = self.cells.len().wrapping_sub(1);
-        let mut at = free;
+        let mut index = free_index;
         loop {
-            at = (at + 1) & mask;
-            let Some(&cell) = self.cells.get(at).filter(|&&cell| cell != FREE) else { break };
+            index = (index + 1) & mask;
+            let Some(&cell) = self.cells.get(index).filter(|&&cell| cell != FREE_CELL) else {
+                break;
+            };
             // Backward shift: the id moves to the free cell unless its probing starts after that
             // cell.
-            let start = Self::start(cell.0) & mask;
-            if at.wrapping_sub(start) & mask >= at.wrapping_sub(free) & mask {
-                self.set(free, cell);
-                free = at;
+            let start = Self::home_cell(cell.0) & mask;
+            if index.wrapping_sub(start) & mask >= index.wrapping_sub(free_index) & mask {
+                self.set(free_index, cell);
+                free_index = index;
             }
         }
-        self.set(free, FREE);
+        self.set(free_index, FREE_CELL);
     }
 }
 

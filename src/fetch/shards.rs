@@ -86,7 +86,7 @@ pub(super) struct Shard {
 pub(super) struct Shards {
     pub(super) all: Vec<Shard>,
     /// The index of the first shard.
-    first: usize,
+    first_index: usize,
     pub(super) router: ShardRouter,
     /// Whether any shard has built its eviction order.
     pub(super) has_eviction_order: bool,
@@ -103,7 +103,7 @@ impl Shards {
         };
         Self {
             all: router.ranges().map(new).collect(),
-            first: 0,
+            first_index: 0,
             router,
             has_eviction_order: false,
         }
@@ -113,7 +113,7 @@ impl Shards {
     pub(super) fn retain_only(&mut self, shard: usize) -> Option<()> {
         let only = self.all.drain(..).nth(shard)?;
         self.all.push(only);
-        self.first = shard;
+        self.first_index = shard;
         Some(())
     }
 
@@ -123,13 +123,13 @@ impl Shards {
     }
 
     fn index_of(&self, session_id: i32) -> Option<usize> {
-        self.router.shard_of(session_id)?.checked_sub(self.first)
+        self.router.shard_of(session_id)?.checked_sub(self.first_index)
     }
 
     /// The index and the session count of the shard that issues this id.
     pub(super) fn usage(&self, session_id: i32) -> Option<(usize, usize)> {
         let index = self.index_of(session_id)?;
-        Some((self.first + index, self.all.get(index)?.sessions))
+        Some((self.first_index + index, self.all.get(index)?.sessions))
     }
 
     /// The partitions of a session that was removed while this request was pending.
@@ -279,11 +279,11 @@ impl FetchCache {
             Removal::Evicted(EvictionReason::Unprivileged) => self.stats.evicted_unprivileged += 1,
             Removal::Evicted(EvictionReason::Smaller) => self.stats.evicted_smaller += 1,
         }
-        let half = self.config.shard_slots() / 2;
+        let half_capacity = self.config.shard_slots() / 2;
         if let Some(shard) = self.shards.get_mut(session.id) {
             shard.sessions -= 1;
             shard.order.remove(session.id, session.eviction_key);
-            if shard.sessions < half {
+            if shard.sessions < half_capacity {
                 shard.order.disable();
             }
         }
@@ -303,11 +303,11 @@ fn new_session_id(
     random: &mut impl Random,
     is_taken: impl Fn(i32) -> bool,
 ) -> Option<i32> {
-    const ATTEMPTS: usize = 16;
+    const RANDOM_ATTEMPTS: usize = 16;
     let Range { start, end } = ids;
     let count = NonZeroU32::new(end.checked_sub(start)?.try_into().ok()?)?;
     let mut id = start;
-    for _ in 0..ATTEMPTS {
+    for _ in 0..RANDOM_ATTEMPTS {
         id = start.saturating_add_unsigned(random.below(count));
         if ids.contains(&id) && !is_taken(id) {
             return Some(id);

@@ -12,7 +12,7 @@ use super::read::Slot;
 use super::request::{FetchParams, FetchRequest, PartitionRequest};
 use super::response::Reported;
 use super::state::CachedPartition;
-use super::topics::{Key, Run, Topic, TopicTable};
+use super::topics::{Run, Topic, TopicKey, TopicTable};
 use super::tracking::TrackingState;
 use crate::metadata::TopicNames;
 
@@ -29,7 +29,7 @@ const NO_EPOCH: i32 = -1;
 const TOPIC_BITS: u32 = 30;
 const TOPIC_MASK: u32 = (1 << TOPIC_BITS) - 1;
 /// The topic index of an entry that is on the free list.
-const FREE: u32 = TOPIC_MASK;
+const FREE_ENTRY_TOPIC: u32 = TOPIC_MASK;
 
 /// One partition: 56 bytes.
 #[derive(Clone, Debug)]
@@ -90,7 +90,7 @@ impl Entry {
     }
 
     pub(super) const fn is_live(&self) -> bool {
-        self.topic() != FREE
+        self.topic() != FREE_ENTRY_TOPIC
     }
 
     pub(super) const fn state(&self) -> TrackingState {
@@ -115,12 +115,12 @@ fn stored_epoch(epoch: Option<i32>) -> i32 {
 #[derive(Debug, Default)]
 pub(super) struct TableDelta {
     /// The slots of partitions that were added. Some may have been forgotten by the same request.
-    pub(super) added: Vec<u32>,
+    pub(super) added_slots: Vec<u32>,
     /// The slots of requested partitions that were already in the table. Some may have been
     /// forgotten by the same request.
-    pub(super) altered: Vec<u32>,
+    pub(super) updated_slots: Vec<u32>,
     /// The topics that lost their last partition. [`TopicTable::release`] frees their indexes.
-    pub(super) emptied: Vec<u32>,
+    pub(super) emptied_topics: Vec<u32>,
 }
 
 /// How many elements the lists of a [`TableDelta`] keep capacity for.
@@ -128,7 +128,7 @@ const RETAINED_CAPACITY: usize = 1024;
 
 impl TableDelta {
     pub(super) fn clear(&mut self) {
-        for list in [&mut self.added, &mut self.altered, &mut self.emptied] {
+        for list in [&mut self.added_slots, &mut self.updated_slots, &mut self.emptied_topics] {
             list.clear();
             // One huge request must not keep its memory allocated.
             list.shrink_to(RETAINED_CAPACITY);
@@ -146,10 +146,10 @@ pub(super) struct PartitionTable {
     pub(super) entries: Vec<Entry>,
     pub(super) order: Order,
     pub(super) topics: TopicTable,
-    live: u32,
+    partition_count: u32,
     /// The slots of the partitions that are in no [`Run`].
     index: HashTable<u32>,
-    free_entry: u32,
+    free_list_head: u32,
     hasher: FixedState,
 }
 
@@ -160,24 +160,24 @@ impl PartitionTable {
             entries: Vec::with_capacity(partitions),
             order: Order::with_capacity(partitions),
             topics: TopicTable::new(uses_topic_ids, topics),
-            live: 0,
+            partition_count: 0,
             index: HashTable::new(),
-            free_entry: NIL,
+            free_list_head: NIL,
             hasher: FixedState::with_seed(seed),
         }
     }
 
     /// Builds the table of a full request. A duplicate partition keeps its first position and its
-    /// last parameters. `closed` is the table of the session that the request closed: its memory is
-    /// reused.
+    /// last parameters. `closed_table` is the table of the session that the request closed:
+    /// its memory is reused.
     pub(super) fn of_request(
         request: &FetchRequest<'_>,
         names: &impl TopicNames,
         seed: u64,
-        closed: Option<Box<Self>>,
+        closed_table: Option<Box<Self>>,
     ) -> Box<Self> {
         let partitions = request.topics.iter().map(|topic| topic.partitions.len()).sum();
-        let mut table = closed.unwrap_or_else(|| {
+        let mut table = closed_table.unwrap_or_else(|| {
             let (by_id, topics) = (request.uses_topic_ids(), request.topics.len());
             Box::new(Self::new(by_id, partitions, topics, seed))
         });
@@ -192,14 +192,14 @@ impl PartitionTable {
         self.entries.clear();
         self.order.clear();
         self.topics.clear(uses_topic_ids);
-        self.live = 0;
+        self.partition_count = 0;
         self.index.clear();
-        self.free_entry = NIL;
+        self.free_list_head = NIL;
     }
 
     /// The number of partitions.
     pub(super) const fn len(&self) -> usize {
-        self.live as usize
+        self.partition_count as usize
     }
 
     /// Adds or alters the partitions that the request lists, in its order.
@@ -210,17 +210,17 @@ impl PartitionTable {
         mut delta: Option<&mut TableDelta>,
     ) {
         for topic in request.topics {
-            let key = Key::new(self.topics.uses_ids, &topic.id, topic.name);
+            let key = TopicKey::new(self.topics.uses_ids, &topic.id, topic.name);
             let hash = key.hash(&self.hasher);
-            // `any_topic` is any topic with this key. `current` is the topic for new partitions. It
-            // has the name from the current metadata, which is looked up once, and only if a
-            // partition is new.
+            // `any_topic` is any topic with this key. `current_topic` is the topic for new
+            // partitions. It has the name from the current metadata, which is looked up once, and
+            // only if a partition is new.
             let mut any_topic = self.topics.find(key, hash);
-            let mut current = None;
+            let mut current_topic = None;
             let mut partitions = topic.partitions;
-            if any_topic.is_none() && self.free_entry == NIL && !partitions.is_empty() {
+            if any_topic.is_none() && self.free_list_head == NIL && !partitions.is_empty() {
                 let index = self.topics.intern(key, hash, any_topic, names);
-                (any_topic, current) = (Some(index), Some(index));
+                (any_topic, current_topic) = (Some(index), Some(index));
                 let (run, rest) = partitions.split_at(Run::length(partitions));
                 self.append_run(index, run, delta.as_deref_mut());
                 partitions = rest;
@@ -231,18 +231,18 @@ impl PartitionTable {
                 if let Some(entry) = found.and_then(|slot| self.entry_mut(slot)) {
                     entry.set_params(&requested.params);
                     if let Some((delta, slot)) = delta.as_deref_mut().zip(found) {
-                        delta.altered.push(slot.0);
+                        delta.updated_slots.push(slot.0);
                     }
                     continue;
                 }
-                let index = match current {
+                let index = match current_topic {
                     Some(index) => index,
-                    None => *current.insert(self.topics.intern(key, hash, any_topic, names)),
+                    None => *current_topic.insert(self.topics.intern(key, hash, any_topic, names)),
                 };
-                any_topic = any_topic.or(current);
+                any_topic = any_topic.or(current_topic);
                 let slot = self.append(index, hash, requested);
                 if let Some(delta) = delta.as_deref_mut() {
-                    delta.added.push(slot);
+                    delta.added_slots.push(slot);
                 }
             }
         }
@@ -259,13 +259,13 @@ impl PartitionTable {
             position = position.wrapping_add(1);
             entry
         }));
-        self.live += as_u32(run.len());
+        self.partition_count += as_u32(run.len());
         if let Some(topic) = self.topics.get_mut(topic) {
             topic.partitions += as_u32(run.len());
             topic.run = Run::new(first, run);
         }
         if let Some(delta) = delta {
-            delta.added.extend(slots);
+            delta.added_slots.extend(slots);
         }
     }
 
@@ -273,7 +273,7 @@ impl PartitionTable {
     fn append(&mut self, topic: u32, topic_hash: u32, requested: &PartitionRequest) -> u32 {
         let slot = self.insert(Entry::new(topic, requested, self.order.end()));
         self.order.push(Slot(slot));
-        self.live += 1;
+        self.partition_count += 1;
         if let Some(topic) = self.topics.get_mut(topic) {
             topic.partitions += 1;
         }
@@ -284,13 +284,13 @@ impl PartitionTable {
     }
 
     fn insert(&mut self, mut new: Entry) -> u32 {
-        if self.free_entry == NIL {
+        if self.free_list_head == NIL {
             self.entries.push(new);
             return as_u32(self.entries.len() - 1);
         }
-        let slot = self.free_entry;
+        let slot = self.free_list_head;
         if let Some(free) = self.entries.get_mut(slot as usize) {
-            self.free_entry = free.position;
+            self.free_list_head = free.position;
             // The slot may still be in the visit list, so its tracking state is kept.
             new.set_state(free.state());
             *free = new;
@@ -301,7 +301,7 @@ impl PartitionTable {
     /// Removes the request's forgotten partitions. Unknown partitions are skipped.
     pub(super) fn remove_all(&mut self, request: &FetchRequest<'_>, delta: &mut TableDelta) {
         for topic in request.forgotten {
-            let key = Key::new(self.topics.uses_ids, &topic.id, topic.name);
+            let key = TopicKey::new(self.topics.uses_ids, &topic.id, topic.name);
             let Some(index) = self.find_topic(key) else { continue };
             for &partition in topic.partitions {
                 if let Some(slot) = self.find_in_topic(index, partition) {
@@ -321,14 +321,14 @@ impl PartitionTable {
         let entry = self.entries.get_mut(slot.as_usize()).filter(|entry| entry.is_live());
         let Some(entry) = entry else { return };
         let (topic, position) = (entry.topic(), entry.position);
-        entry.topic |= FREE;
-        entry.position = core::mem::replace(&mut self.free_entry, slot.0);
-        self.live -= 1;
+        entry.topic |= FREE_ENTRY_TOPIC;
+        entry.position = core::mem::replace(&mut self.free_list_head, slot.0);
+        self.partition_count -= 1;
         self.order.remove(position);
         if let Some(topic_left) = self.topics.get_mut(topic) {
             topic_left.partitions -= 1;
             if topic_left.partitions == 0 {
-                delta.emptied.push(topic);
+                delta.emptied_topics.push(topic);
             }
         }
     }
@@ -341,7 +341,7 @@ impl PartitionTable {
                 self.remove(slot, &mut delta);
             }
         }
-        for topic in delta.emptied {
+        for topic in delta.emptied_topics {
             self.topics.release(topic);
         }
     }
@@ -349,7 +349,7 @@ impl PartitionTable {
     /// Removes the holes of the order if they outnumber the partitions.
     pub(super) fn remove_holes(&mut self) {
         let entries = &mut self.entries;
-        self.order.remove_holes(self.live as usize, |slot, position| {
+        self.order.remove_holes(self.partition_count as usize, |slot, position| {
             if let Some(entry) = entries.get_mut(slot.as_usize()) {
                 entry.position = position;
             }
@@ -408,8 +408,8 @@ impl PartitionTable {
     /// Appends an exported partition, which must be absent.
     pub(super) fn import(&mut self, exported: &CachedPartition) {
         let key = match &exported.topic {
-            Some(name) if !self.topics.uses_ids => Key::Name(name),
-            _ => Key::Id(&exported.topic_id),
+            Some(name) if !self.topics.uses_ids => TopicKey::Name(name),
+            _ => TopicKey::Id(&exported.topic_id),
         };
         let hash = key.hash(&self.hasher);
         let topic = self.topics.intern_named(exported.topic_id, exported.topic.clone(), hash);
@@ -424,7 +424,7 @@ impl PartitionTable {
     }
 
     /// Returns the index of any topic with this key.
-    pub(super) fn find_topic(&self, key: Key<'_>) -> Option<u32> {
+    pub(super) fn find_topic(&self, key: TopicKey<'_>) -> Option<u32> {
         self.topics.find(key, key.hash(&self.hasher))
     }
 

@@ -31,7 +31,7 @@ pub(super) struct Topic {
     /// The number of partitions. If 0, the topic's index is free or about to be freed.
     pub(super) partitions: u32,
     /// Whether the topic is in the list of unresolved topics.
-    is_listed: bool,
+    is_in_unresolved_list: bool,
     /// The key of the topic's entry in the index of watched topics, or `UNWATCHED`.
     pub(super) watch: u32,
     /// The run that holds most of the partitions. All topics with the same id have the same run.
@@ -93,12 +93,12 @@ impl Run {
 
 /// How a request identifies a topic: by id or by name.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Key<'a> {
+pub(super) enum TopicKey<'a> {
     Id(&'a TopicId),
     Name(&'a str),
 }
 
-impl<'a> Key<'a> {
+impl<'a> TopicKey<'a> {
     pub(super) const fn new(uses_topic_ids: bool, id: &'a TopicId, name: &'a str) -> Self {
         if uses_topic_ids { Self::Id(id) } else { Self::Name(name) }
     }
@@ -125,7 +125,7 @@ pub(super) struct TopicTable {
     topics: Vec<Topic>,
     /// The hash index. Empty until there are more than [`LINEAR_SEARCH_MAX`] topics.
     index: HashTable<u32>,
-    free: Vec<u32>,
+    free_indexes: Vec<u32>,
     /// A superset of the indexes of unresolved topics.
     unresolved: Vec<u32>,
     pub(super) uses_ids: bool,
@@ -139,7 +139,7 @@ impl TopicTable {
         Self {
             topics: Vec::with_capacity(topics),
             index: HashTable::with_capacity(indexed),
-            free: Vec::new(),
+            free_indexes: Vec::new(),
             unresolved: Vec::new(),
             uses_ids,
             name_bytes: 0,
@@ -150,7 +150,7 @@ impl TopicTable {
     pub(super) fn bytes(&self) -> usize {
         self.topics.capacity() * size_of::<Topic>()
             + self.index.allocation_size()
-            + (self.free.capacity() + self.unresolved.capacity()) * size_of::<u32>()
+            + (self.free_indexes.capacity() + self.unresolved.capacity()) * size_of::<u32>()
             + self.name_bytes
     }
 
@@ -158,7 +158,7 @@ impl TopicTable {
     pub(super) fn clear(&mut self, uses_ids: bool) {
         self.topics.clear();
         self.index.clear();
-        self.free.clear();
+        self.free_indexes.clear();
         self.unresolved.clear();
         self.uses_ids = uses_ids;
         self.name_bytes = 0;
@@ -179,7 +179,7 @@ impl TopicTable {
 
     /// The number of topics, and the capacity.
     pub(super) fn usage(&self) -> (usize, usize) {
-        (self.topics.len() - self.free.len(), self.topics.capacity())
+        (self.topics.len() - self.free_indexes.len(), self.topics.capacity())
     }
 
     /// Whether two indexes refer to the same topic: the same id, or without ids the same name.
@@ -194,7 +194,7 @@ impl TopicTable {
     }
 
     /// A topic with this key, whatever name it was resolved to.
-    pub(super) fn find(&self, key: Key<'_>, hash: u32) -> Option<u32> {
+    pub(super) fn find(&self, key: TopicKey<'_>, hash: u32) -> Option<u32> {
         self.find_where(hash, |topic| key.matches(topic))
     }
 
@@ -204,21 +204,21 @@ impl TopicTable {
             return self.topics.iter().position(is_match).map(as_u32);
         }
         let is_match = |&index: &u32| self.get(index).is_some_and(&is_match);
-        self.index.find(spread(hash), is_match).copied()
+        self.index.find(spread_hash(hash), is_match).copied()
     }
 
     /// Returns the index of the topic with this key and with its name in the current metadata.
     /// Inserts the topic if it is absent. `any_topic` is the index of any topic with this key.
     pub(super) fn intern(
         &mut self,
-        key: Key<'_>,
+        key: TopicKey<'_>,
         hash: u32,
         any_topic: Option<u32>,
         names: &impl TopicNames,
     ) -> u32 {
         match (key, any_topic) {
-            (Key::Id(&id), None) => self.insert(id, name_of(id, names), hash),
-            (Key::Id(&id), Some(any_topic)) => {
+            (TopicKey::Id(&id), None) => self.insert(id, name_of(id, names), hash),
+            (TopicKey::Id(&id), Some(any_topic)) => {
                 let run = self.get(any_topic).map_or_else(Run::default, |any_topic| any_topic.run);
                 let index = self.intern_named(id, name_of(id, names), hash);
                 if let Some(topic) = self.get_mut(index) {
@@ -226,8 +226,8 @@ impl TopicTable {
                 }
                 index
             }
-            (Key::Name(_), Some(index)) => index,
-            (Key::Name(name), None) => {
+            (TopicKey::Name(_), Some(index)) => index,
+            (TopicKey::Name(name), None) => {
                 self.insert(TopicId::ZERO, Some(TopicName::from(name)), hash)
             }
         }
@@ -243,46 +243,47 @@ impl TopicTable {
         let is_unresolved = name.is_none();
         self.name_bytes += self.owned_name_bytes(name.as_ref());
         let (partitions, watch, run) = (0, UNWATCHED, Run::default());
-        let mut topic = Topic { id, name, hash, partitions, is_listed: is_unresolved, watch, run };
-        let mut was_listed = false;
-        let index = self.free.pop().unwrap_or_else(|| as_u32(self.topics.len()));
+        let mut topic =
+            Topic { id, name, hash, partitions, is_in_unresolved_list: is_unresolved, watch, run };
+        let mut was_in_unresolved_list = false;
+        let index = self.free_indexes.pop().unwrap_or_else(|| as_u32(self.topics.len()));
         if let Some(free) = self.topics.get_mut(index as usize) {
-            was_listed = free.is_listed;
-            topic.is_listed |= was_listed;
+            was_in_unresolved_list = free.is_in_unresolved_list;
+            topic.is_in_unresolved_list |= was_in_unresolved_list;
             *free = topic;
         } else {
             self.topics.push(topic);
         }
-        if is_unresolved && !was_listed {
+        if is_unresolved && !was_in_unresolved_list {
             self.unresolved.push(index);
         }
         if self.topics.len() > LINEAR_SEARCH_MAX {
-            self.index(index, hash);
+            self.add_to_index(index, hash);
         }
         index
     }
 
-    fn index(&mut self, index: u32, hash: u32) {
+    fn add_to_index(&mut self, index: u32, hash: u32) {
         let topics = &self.topics;
-        let rehash = |&index: &u32| topics.get(index as usize).map_or(0, |it| spread(it.hash));
+        let rehash = |&index: &u32| topics.get(index as usize).map_or(0, |it| spread_hash(it.hash));
         if self.index.is_empty() {
             // The other topics were searched linearly until now.
             for (other, topic) in topics.iter().enumerate() {
                 let other = as_u32(other);
                 if topic.partitions > 0 && other != index {
-                    self.index.insert_unique(spread(topic.hash), other, rehash);
+                    self.index.insert_unique(spread_hash(topic.hash), other, rehash);
                 }
             }
         }
-        self.index.insert_unique(spread(hash), index, rehash);
+        self.index.insert_unique(spread_hash(hash), index, rehash);
     }
 
     /// Frees the index of a topic that has no partitions.
     pub(super) fn release(&mut self, index: u32) {
         let Some(topic) = self.topics.get_mut(index as usize) else { return };
         let name = topic.name.take();
-        self.free.push(index);
-        if let Ok(found) = self.index.find_entry(spread(topic.hash), |&it| it == index) {
+        self.free_indexes.push(index);
+        if let Ok(found) = self.index.find_entry(spread_hash(topic.hash), |&it| it == index) {
             found.remove();
         }
         self.name_bytes -= self.owned_name_bytes(name.as_ref());
@@ -308,8 +309,8 @@ impl TopicTable {
             if topic.partitions > 0 && topic.name.is_none() {
                 topic.name = name_of(topic.id, names);
             }
-            topic.is_listed = topic.partitions > 0 && topic.name.is_none();
-            topic.is_listed
+            topic.is_in_unresolved_list = topic.partitions > 0 && topic.name.is_none();
+            topic.is_in_unresolved_list
         });
     }
 }
@@ -320,7 +321,7 @@ fn name_of(id: TopicId, names: &impl TopicNames) -> Option<TopicName> {
 }
 
 /// Spreads a topic's stored 32-bit hash over the 64 bits that the hash table needs.
-fn spread(hash: u32) -> u64 {
+fn spread_hash(hash: u32) -> u64 {
     u64::from(hash).wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }
 

@@ -142,7 +142,7 @@ impl VisitList {
             return self.visit_all(table);
         }
         self.last_skipped_at = Some(accepted_at);
-        if self.slots.is_empty() { Visit::nothing() } else { self.visit_listed(table) }
+        if self.slots.is_empty() { Visit::empty() } else { self.visit_listed(table) }
     }
 
     #[inline(never)]
@@ -160,15 +160,15 @@ impl VisitList {
 
     #[inline(never)]
     fn visit_listed<'a>(&'a mut self, table: &'a mut PartitionTable) -> Visit<'a> {
-        let (mut is_sorted, mut last) = (true, 0);
+        let (mut is_sorted, mut last_rank) = (true, 0);
         self.slots.retain(|&slot| {
             let Some(entry) = table.entries.get_mut(slot as usize) else { return false };
             let is_due = entry.is_live() && entry.state().is_due();
             entry.set_state(if is_due { TrackingState::Due } else { TrackingState::Clean });
             if is_due {
                 let rank = table.order.rank(entry.position);
-                is_sorted &= last <= rank;
-                last = rank;
+                is_sorted &= last_rank <= rank;
+                last_rank = rank;
             }
             is_due
         });

@@ -4,9 +4,9 @@ use crate::metadata::{MetadataImage, TopicView};
 use alloc::collections::BTreeSet;
 use core::fmt;
 
-const SEED: u32 = 104_729;
+const MURMUR3_SEED: u32 = 104_729;
 
-const FACTOR: i64 = 63;
+const HASH_MULTIPLIER: i64 = 63;
 
 /// A topic's hash by the formula in the first draft of KIP-1101: order-independent sums of 64-bit
 /// hashes.
@@ -31,19 +31,19 @@ impl DraftTopicHash {
     /// rack counts once per partition.
     pub fn of(image: &(impl MetadataImage + ?Sized), topic: TopicView<'_>) -> Self {
         let count = topic.partition_count();
-        let mut head = times_factor(i64::from(java_hash_code(topic.id().as_u128())));
-        head = times_factor(head.wrapping_add(murmur3(topic.name().as_bytes())));
-        head = times_factor(head.wrapping_add(hash_i32(count)));
+        let mut topic_part = times_multiplier(i64::from(java_hash_code(topic.id().as_u128())));
+        topic_part = times_multiplier(topic_part.wrapping_add(murmur3(topic.name().as_bytes())));
+        topic_part = times_multiplier(topic_part.wrapping_add(hash_i32(count)));
         let mut sum = 0_i64;
         for partition in 0..count {
-            sum = sum.wrapping_add(times_factor(hash_i32(partition)));
+            sum = sum.wrapping_add(times_multiplier(hash_i32(partition)));
             let replicas = topic.replicas(partition).unwrap_or_default();
             let racks = replicas.iter().filter_map(|&broker| image.rack(broker));
             for rack in racks.collect::<BTreeSet<_>>() {
                 sum = sum.wrapping_add(murmur3(rack.as_bytes()));
             }
         }
-        Self(head.wrapping_add(sum))
+        Self(topic_part.wrapping_add(sum))
     }
 
     /// Returns the hash value.
@@ -58,8 +58,8 @@ impl fmt::Debug for DraftTopicHash {
     }
 }
 
-const fn times_factor(value: i64) -> i64 {
-    value.wrapping_mul(FACTOR)
+const fn times_multiplier(value: i64) -> i64 {
+    value.wrapping_mul(HASH_MULTIPLIER)
 }
 
 /// Java's `UUID.hashCode`: the XOR of its 32-bit words.
@@ -76,7 +76,7 @@ fn hash_i32(value: i32) -> i64 {
 /// The lower half of `MurmurHash3_x64_128`.
 fn murmur3(mut bytes: &[u8]) -> i64 {
     // Reading from memory does not fail.
-    let hash = murmur3::murmur3_x64_128(&mut bytes, SEED).unwrap_or_default();
+    let hash = murmur3::murmur3_x64_128(&mut bytes, MURMUR3_SEED).unwrap_or_default();
     hash.to_le_bytes().first_chunk().map_or(0, |lower| i64::from_le_bytes(*lower))
 }
 

@@ -61,8 +61,8 @@ pub(super) fn spare<T>(items: &VecDeque<T>) -> usize {
 /// Shrinks a queue whose capacity is more than four times its length. Amortized O(1).
 pub(super) fn trim<T>(queue: &mut VecDeque<T>) {
     /// The capacity that is always kept, so that a steady load allocates nothing.
-    const KEPT: usize = 1024;
-    if queue.capacity() > KEPT && queue.capacity() / 4 > queue.len() {
-        queue.shrink_to(KEPT.max(2 * queue.len()));
+    const MIN_CAPACITY: usize = 1024;
+    if queue.capacity() > MIN_CAPACITY && queue.capacity() / 4 > queue.len() {
+        queue.shrink_to(MIN_CAPACITY.max(2 * queue.len()));
     }
 }

@@ -9,11 +9,11 @@ use core::cmp::Ordering;
 /// characters: their first bytes are 0xEE and 0xEF, against 0xF0 to 0xF4.
 pub(super) fn compare_names(a: &str, b: &str) -> Ordering {
     let differ = a.bytes().zip(b.bytes()).find(|(a, b)| a != b);
-    differ.map_or_else(|| a.len().cmp(&b.len()), |(a, b)| rank(a).cmp(&rank(b)))
+    differ.map_or_else(|| a.len().cmp(&b.len()), |(a, b)| utf16_sort_key(a).cmp(&utf16_sort_key(b)))
 }
 
 /// Maps a UTF-8 byte to a sort key that gives UTF-16 code unit order.
-const fn rank(byte: u8) -> u8 {
+const fn utf16_sort_key(byte: u8) -> u8 {
     match byte {
         0xee | 0xef => byte + 0x10,
         _ => byte,

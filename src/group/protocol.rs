@@ -70,8 +70,8 @@ impl From<Malformed> for ProtocolError {
     fn from(malformed: Malformed) -> Self {
         match malformed {
             Malformed::Truncated { field, .. } => Self::Truncated { field },
-            Malformed::Overlong { field }
-            | Malformed::Length { field, .. }
+            Malformed::VarintTooLong { field }
+            | Malformed::InvalidLength { field, .. }
             | Malformed::NotUtf8 { field } => Self::Length { field },
         }
     }

@@ -36,12 +36,12 @@ pub struct Subscriptions {
     hasher: TopicHasher,
     /// The offset of the last update's image.
     offset: i64,
-    computed: u64,
+    hash_count: u64,
     /// Counts updates, so that each update returns a group only once.
-    update: u64,
+    update_id: u64,
     // Buffers.
     new_topics: Vec<u32>,
-    bytes: Vec<u8>,
+    hash_input: Vec<u8>,
     affected: Vec<u32>,
 }
 
@@ -52,14 +52,14 @@ struct Group {
     /// in each topic's set of groups.
     topics: Vec<u32>,
     /// The last update that returned the group.
-    update: u64,
+    update_id: u64,
     /// `None` until it is computed, and after a topic or the subscription has changed.
     metadata_hash: Option<MetadataHash>,
 }
 
 impl Group {
     fn new(id: &str) -> Self {
-        Self { id: id.into(), topics: Vec::new(), update: 0, metadata_hash: None }
+        Self { id: id.into(), topics: Vec::new(), update_id: 0, metadata_hash: None }
     }
 }
 
@@ -100,10 +100,10 @@ impl Topic {
         image: &(impl MetadataImage + ?Sized),
         offset: i64,
         hasher: &mut TopicHasher,
-        computed: &mut u64,
+        hash_count: &mut u64,
     ) -> Lookup {
         let lookup = image.topic_by_name(&self.name).map_or(Lookup::Missing, |topic| {
-            *computed += 1;
+            *hash_count += 1;
             // The hasher's cached racks are from the last update's image.
             let mut other = TopicHasher::new();
             let hasher = if image.offset() == offset { hasher } else { &mut other };
@@ -146,10 +146,10 @@ impl Subscriptions {
             groups: Registry::new(hash_seed),
             hasher: TopicHasher::new(),
             offset: i64::MIN,
-            computed: 0,
-            update: 0,
+            hash_count: 0,
+            update_id: 0,
             new_topics: Vec::new(),
-            bytes: Vec::new(),
+            hash_input: Vec::new(),
             affected: Vec::new(),
         }
     }
@@ -190,27 +190,27 @@ impl Subscriptions {
         group: &str,
         image: &(impl MetadataImage + ?Sized),
     ) -> MetadataHash {
-        let Self { topics, groups, hasher, offset, computed, bytes, .. } = self;
+        let Self { topics, groups, hasher, offset, hash_count, hash_input, .. } = self;
         let Some((_, group)) = groups.find_mut(group) else {
             return MetadataHash::NONE;
         };
         if let Some(hash) = group.metadata_hash {
             return hash;
         }
-        bytes.clear();
+        hash_input.clear();
         let mut is_current = true;
         for &topic in &group.topics {
             let Some(topic) = topics.get_mut(topic) else { continue };
             let lookup = match topic.lookup {
-                Lookup::NotCached => topic.look_up(image, *offset, hasher, computed),
+                Lookup::NotCached => topic.look_up(image, *offset, hasher, hash_count),
                 lookup => lookup,
             };
             is_current &= topic.lookup != Lookup::NotCached;
             if let Lookup::Exists { hash, .. } = lookup {
-                bytes.extend_from_slice(&hash.as_i64().to_le_bytes());
+                hash_input.extend_from_slice(&hash.as_i64().to_le_bytes());
             }
         }
-        let hash = MetadataHash::of_bytes(bytes);
+        let hash = MetadataHash::of_bytes(hash_input);
         group.metadata_hash = is_current.then_some(hash);
         hash
     }
@@ -278,7 +278,7 @@ impl Subscriptions {
 
     fn start_update(&mut self, offset: i64) {
         self.offset = offset;
-        self.update += 1;
+        self.update_id += 1;
         self.affected.clear();
     }
 
@@ -288,12 +288,12 @@ impl Subscriptions {
 
     /// Removes a topic's hash, and adds its groups to those that must refresh.
     fn invalidate(&mut self, key: u32) {
-        let Self { topics, groups, affected, update, .. } = self;
+        let Self { topics, groups, affected, update_id, .. } = self;
         let Some(topic) = topics.get_mut(key) else { return };
         topic.lookup = Lookup::NotCached;
         for &group in &topic.groups {
-            if let Some(entry) = groups.get_mut(group).filter(|entry| entry.update != *update) {
-                entry.update = *update;
+            if let Some(entry) = groups.get_mut(group).filter(|it| it.update_id != *update_id) {
+                entry.update_id = *update_id;
                 entry.metadata_hash = None;
                 affected.push(group);
             }
@@ -365,7 +365,7 @@ impl Subscriptions {
 
     /// The number of topic hashes that were computed so far, for metrics.
     pub const fn computed_hashes(&self) -> u64 {
-        self.computed
+        self.hash_count
     }
 
     /// Adds one topic to a group, or removes it. O(log topics) comparisons.
@@ -415,7 +415,7 @@ impl Subscriptions {
     /// The memory of the buffers, and the unused capacity of the tables. O(1).
     pub(super) fn spare_bytes(&self) -> usize {
         let keys = self.new_topics.capacity() + self.affected.capacity();
-        let buffers = self.bytes.capacity() + keys * size_of::<u32>();
+        let buffers = self.hash_input.capacity() + keys * size_of::<u32>();
         self.topics.spare_bytes() + self.groups.spare_bytes() + buffers
     }
 
@@ -431,7 +431,7 @@ impl Subscriptions {
             let name = name.as_ref();
             new_topics.push(self.topics.find_or_insert(name, || Topic::new(name)));
         }
-        new_topics.sort_unstable_by(|&a, &b| compare(&self.topics, a, b));
+        new_topics.sort_unstable_by(|&a, &b| compare_by_name(&self.topics, a, b));
         new_topics.dedup();
         self.set_topics(group, &new_topics, mode);
         self.new_topics = new_topics;
@@ -451,7 +451,7 @@ impl Subscriptions {
         let before = mem::replace(&mut entry.topics, new_topics.into());
         let mut after = new_topics.iter().copied().peekable();
         for old in before {
-            while after.next_if(|&new| compare(&self.topics, new, old).is_lt()).is_some() {}
+            while after.next_if(|&new| compare_by_name(&self.topics, new, old).is_lt()).is_some() {}
             if after.next_if_eq(&old).is_none() {
                 self.unsubscribe(key, old, mode);
             }
@@ -519,7 +519,7 @@ impl Subscriptions {
 }
 
 /// Compares two topics by name.
-fn compare(topics: &Registry<Topic>, a: u32, b: u32) -> Ordering {
+fn compare_by_name(topics: &Registry<Topic>, a: u32, b: u32) -> Ordering {
     let name = |key| topics.get(key).map_or("", Named::name);
     compare_names(name(a), name(b))
 }

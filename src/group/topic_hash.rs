@@ -114,7 +114,7 @@ const MAGIC: u8 = 0;
 
 /// The size at which the buffer is flushed to the hasher. This bounds the memory for a topic of any
 /// size.
-const CHUNK: usize = 1 << 16;
+const FLUSH_THRESHOLD_BYTES: usize = 1 << 16;
 
 /// Computes [`TopicHash`]es, and reuses its buffers.
 ///
@@ -139,15 +139,15 @@ const CHUNK: usize = 1 << 16;
 #[derive(Clone, Debug, Default)]
 pub struct TopicHasher {
     buffer: Vec<u8>,
-    racks: Racks,
+    racks: RackCache,
     /// The racks of one partition.
-    of_partition: Vec<usize>,
+    replica_racks: Vec<usize>,
 }
 
 impl TopicHasher {
     /// A hasher with empty buffers.
     pub const fn new() -> Self {
-        Self { buffer: Vec::new(), racks: Racks::new(), of_partition: Vec::new() }
+        Self { buffer: Vec::new(), racks: RackCache::new(), replica_racks: Vec::new() }
     }
 
     /// The hash of a topic whose brokers have the racks in `image`. O(replicas). Allocates nothing
@@ -193,7 +193,7 @@ impl TopicHasher {
     ) -> (TopicHash, BrokerFilter) {
         let count = topic.partition_count();
         let mut brokers = BrokerFilter::default();
-        let mut large = None;
+        let mut streaming = None;
         self.buffer.clear();
         let (high, low) = Uuid::from(topic.id()).as_u64_pair();
         self.buffer.push(MAGIC);
@@ -202,18 +202,18 @@ impl TopicHasher {
         put_string(&mut self.buffer, topic.name());
         self.buffer.extend_from_slice(&count.to_le_bytes());
         for partition in 0..count {
-            if self.buffer.len() >= CHUNK {
-                self.flush(&mut large);
+            if self.buffer.len() >= FLUSH_THRESHOLD_BYTES {
+                self.flush(&mut streaming);
             }
             self.buffer.extend_from_slice(&partition.to_le_bytes());
-            self.of_partition.clear();
+            self.replica_racks.clear();
             for &broker in topic.replicas(partition).unwrap_or_default() {
                 brokers.insert(broker);
-                self.of_partition.extend(self.racks.of_broker(broker, image));
+                self.replica_racks.extend(self.racks.of_broker(broker, image));
             }
-            self.racks.put(&mut self.of_partition, &mut self.buffer);
+            self.racks.put(&mut self.replica_racks, &mut self.buffer);
         }
-        let hash = large.map_or_else(
+        let hash = streaming.map_or_else(
             || xxh3(&self.buffer),
             |mut hasher| {
                 hasher.write(&self.buffer);
@@ -229,13 +229,13 @@ impl TopicHasher {
 
     /// Feeds the buffer to the streaming hasher of a large topic.
     #[inline(never)]
-    fn flush(&mut self, large: &mut Option<RawHasher<[u8; DEFAULT_SECRET_LENGTH]>>) {
-        if large.is_none() {
+    fn flush(&mut self, streaming: &mut Option<RawHasher<[u8; DEFAULT_SECRET_LENGTH]>>) {
+        if streaming.is_none() {
             // Seed 0 makes this secret the default one.
             let secret = SecretBuffer::with_seed(0, [0; DEFAULT_SECRET_LENGTH]);
-            *large = secret.ok().map(RawHasher::new);
+            *streaming = secret.ok().map(RawHasher::new);
         }
-        if let Some(hasher) = large {
+        if let Some(hasher) = streaming {
             hasher.write(&self.buffer);
             self.buffer.clear();
         }
@@ -276,20 +276,20 @@ impl BrokerFilter {
 const COMBINATIONS_MAX: usize = 256;
 const COMBINATION_BYTES_MAX: usize = 1 << 14;
 
-/// The ranges of a rack in `Racks::names` and `Racks::bytes`.
+/// The ranges of a rack in `RackCache::names` and `RackCache::bytes`.
 #[derive(Clone, Debug)]
 struct Rack {
     name: Range<usize>,
     bytes: Range<usize>,
 }
 
-/// Caches the racks of brokers while they do not change. A rack's key is its index in `known`.
+/// Caches the racks of brokers while they do not change. A rack's key is its index in `racks`.
 #[derive(Clone, Debug, Default)]
-struct Racks {
+struct RackCache {
     of_broker: HashMap<i32, Option<usize>, FixedState>,
-    known: Vec<Rack>,
-    /// Keys of `known` in the order of their names.
-    sorted: Vec<usize>,
+    racks: Vec<Rack>,
+    /// Keys of `racks` in the order of their names.
+    by_name: Vec<usize>,
     names: String,
     /// The hashed bytes of each rack: length, code units, length.
     bytes: Vec<u8>,
@@ -299,12 +299,12 @@ struct Racks {
     combination_bytes: Vec<u8>,
 }
 
-impl Racks {
+impl RackCache {
     const fn new() -> Self {
         Self {
             of_broker: HashMap::with_hasher(FixedState::with_seed(0)),
-            known: Vec::new(),
-            sorted: Vec::new(),
+            racks: Vec::new(),
+            by_name: Vec::new(),
             names: String::new(),
             bytes: Vec::new(),
             combinations: HashMap::with_hasher(FixedState::with_seed(0)),
@@ -315,8 +315,8 @@ impl Racks {
     /// Removes every rack, and keeps the memory.
     fn clear(&mut self) {
         self.of_broker.clear();
-        self.known.clear();
-        self.sorted.clear();
+        self.racks.clear();
+        self.by_name.clear();
         self.names.clear();
         self.bytes.clear();
         self.combinations.clear();
@@ -336,23 +336,23 @@ impl Racks {
 
     fn intern(&mut self, name: &str) -> usize {
         let position =
-            self.sorted.partition_point(|&it| compare_names(self.name(it), name).is_lt());
-        if let Some(&index) = self.sorted.get(position).filter(|&&it| self.name(it) == name) {
+            self.by_name.partition_point(|&it| compare_names(self.name(it), name).is_lt());
+        if let Some(&index) = self.by_name.get(position).filter(|&&it| self.name(it) == name) {
             return index;
         }
-        let index = self.known.len();
+        let index = self.racks.len();
         let (name_start, bytes_start) = (self.names.len(), self.bytes.len());
         self.names.push_str(name);
-        self.bytes.extend_from_slice(&count(name.encode_utf16().count()).to_le_bytes());
+        self.bytes.extend_from_slice(&java_length(name.encode_utf16().count()).to_le_bytes());
         put_string(&mut self.bytes, name);
         let (name, bytes) = (name_start..self.names.len(), bytes_start..self.bytes.len());
-        self.known.push(Rack { name, bytes });
-        self.sorted.insert(position, index);
+        self.racks.push(Rack { name, bytes });
+        self.by_name.insert(position, index);
         index
     }
 
     fn name(&self, index: usize) -> &str {
-        self.known.get(index).and_then(|rack| self.names.get(rack.name.clone())).unwrap_or_default()
+        self.racks.get(index).and_then(|rack| self.names.get(rack.name.clone())).unwrap_or_default()
     }
 
     /// Appends the hashed bytes of a partition's racks to `out`. May reorder `racks`.
@@ -365,7 +365,7 @@ impl Racks {
         }
         racks.sort_unstable_by(|&a, &b| compare_names(self.name(a), self.name(b)));
         let written = out.len();
-        for rack in racks.iter().filter_map(|&index| self.known.get(index)) {
+        for rack in racks.iter().filter_map(|&index| self.racks.get(index)) {
             out.extend_from_slice(self.bytes.get(rack.bytes.clone()).unwrap_or_default());
         }
         let (start, bytes) = (self.combination_bytes.len(), out.get(written..).unwrap_or_default());
@@ -393,10 +393,10 @@ fn put_string(bytes: &mut Vec<u8>, string: &str) {
     let start = bytes.len();
     bytes.extend(string.encode_utf16().flat_map(u16::to_le_bytes));
     let units = (bytes.len() - start) / size_of::<u16>();
-    bytes.extend_from_slice(&count(units).to_le_bytes());
+    bytes.extend_from_slice(&java_length(units).to_le_bytes());
 }
 
 /// Converts a count of code units to a Java `int`.
-fn count(units: usize) -> i32 {
+fn java_length(units: usize) -> i32 {
     i32::try_from(units).unwrap_or(i32::MAX)
 }

@@ -168,7 +168,7 @@ impl<'a> Element<'a> for GroupMetadataMember<'a> {
             } else {
                 reader.nullable_bytes(field)
             };
-            bytes?.ok_or(Malformed::Length { field, length: -1 })
+            bytes?.ok_or(Malformed::InvalidLength { field, length: -1 })
         };
         let (subscription, assignment) = (bytes("subscription")?, bytes("assignment")?);
         if is_flexible {

@@ -19,8 +19,8 @@ const VERSION: i16 = 0;
 const ENCODING: Encoding = Encoding { version: VERSION, is_flexible: true };
 
 /// The first byte of a nullable struct in a tagged field: null, or present.
-const NULL: u32 = 0;
-const PRESENT: u32 = 1;
+const NULL_MARKER: u32 = 0;
+const PRESENT_MARKER: u32 = 1;
 
 /// The metadata of a member of a consumer group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,7 +83,7 @@ impl<'a> ConsumerGroupMemberMetadataValue<'a> {
         put_uvarint(u32::from(is_written), out);
         if is_written {
             put_tagged_field_with(0, out, |out| match &self.classic {
-                None => put_uvarint(NULL, out),
+                None => put_uvarint(NULL_MARKER, out),
                 Some(classic) => classic.put(out),
             });
         }
@@ -106,7 +106,7 @@ impl<'a> ConsumerGroupMemberMetadataValue<'a> {
         };
         reader.tagged_fields(|tag, field| -> Result<(), GroupRecordError> {
             if tag == 0 {
-                let is_present = field.uvarint("classic member")? != NULL;
+                let is_present = field.uvarint("classic member")? != NULL_MARKER;
                 value.classic =
                     is_present.then(|| ClassicMemberMetadata::read(field)).transpose()?;
             }
@@ -118,7 +118,7 @@ impl<'a> ConsumerGroupMemberMetadataValue<'a> {
 
 impl<'a> ClassicMemberMetadata<'a> {
     fn put(&self, out: &mut Vec<u8>) {
-        put_uvarint(PRESENT, out);
+        put_uvarint(PRESENT_MARKER, out);
         out.extend_from_slice(&self.session_timeout_ms.to_be_bytes());
         put_compact_count(Some(self.protocols.len()), out);
         for protocol in &self.protocols {
@@ -142,7 +142,7 @@ impl<'a> Element<'a> for ClassicProtocol<'a> {
         let name = Text::read(reader, true, "protocol")?;
         let field = "metadata of a protocol";
         let metadata =
-            reader.compact_bytes(field)?.ok_or(Malformed::Length { field, length: -1 })?;
+            reader.compact_bytes(field)?.ok_or(Malformed::InvalidLength { field, length: -1 })?;
         reader.skip_tagged_fields()?;
         Ok(Self { name, metadata })
     }

@@ -58,8 +58,8 @@ impl From<Malformed> for GroupRecordError {
     fn from(malformed: Malformed) -> Self {
         match malformed {
             Malformed::Truncated { .. } => Self::Truncated,
-            Malformed::Overlong { .. } => Self::Overlong,
-            Malformed::Length { .. } => Self::Length,
+            Malformed::VarintTooLong { .. } => Self::Overlong,
+            Malformed::InvalidLength { .. } => Self::Length,
             Malformed::NotUtf8 { .. } => Self::Text,
         }
     }

@@ -134,26 +134,27 @@ impl<'a> OffsetCommitValue<'a> {
 
     /// Writes version 4, which nearly all commits use, with few appends to `out`.
     fn put_flexible(&self, out: &mut Vec<u8>) {
-        let mut head = [0; 14];
-        head[..2].copy_from_slice(&FLEXIBLE_VERSION.to_be_bytes());
-        head[2..10].copy_from_slice(&self.offset.to_be_bytes());
-        head[10..].copy_from_slice(&self.leader_epoch.unwrap_or(NO_LEADER_EPOCH).to_be_bytes());
-        out.extend_from_slice(&head);
+        let mut before_metadata = [0; 14];
+        before_metadata[..2].copy_from_slice(&FLEXIBLE_VERSION.to_be_bytes());
+        before_metadata[2..10].copy_from_slice(&self.offset.to_be_bytes());
+        before_metadata[10..]
+            .copy_from_slice(&self.leader_epoch.unwrap_or(NO_LEADER_EPOCH).to_be_bytes());
+        out.extend_from_slice(&before_metadata);
         match self.metadata.as_bytes() {
             // The common case.
             [] => put_compact_count(Some(0), out),
             metadata => put_compact_bytes(Some(metadata), out),
         }
-        let mut tail = [0; 27];
-        tail[..8].copy_from_slice(&self.commit_time.as_millis().to_be_bytes());
+        let mut after_metadata = [0; 27];
+        after_metadata[..8].copy_from_slice(&self.commit_time.as_millis().to_be_bytes());
         if self.topic_id.is_zero() {
             // No tagged fields.
-            return out.extend_from_slice(&tail[..9]);
+            return out.extend_from_slice(&after_metadata[..9]);
         }
         // One tagged field: tag 0, 16 bytes.
-        tail[8..11].copy_from_slice(&[1, 0, 16]);
-        tail[11..].copy_from_slice(self.topic_id.as_bytes());
-        out.extend_from_slice(&tail);
+        after_metadata[8..11].copy_from_slice(&[1, 0, 16]);
+        after_metadata[11..].copy_from_slice(self.topic_id.as_bytes());
+        out.extend_from_slice(&after_metadata);
     }
 
     /// Decodes a value. `max_version` is 0 for the legacy record type.

@@ -131,12 +131,12 @@ impl ReplicaConfig {
     /// The first [`ReplicaConfigError`] that applies.
     pub fn validate(&self) -> Result<(), ReplicaConfigError> {
         let size = |value: usize| i64::try_from(value).unwrap_or(i64::MAX);
-        let above_wait = i64::from(self.fetch_max_wait_ms) + 1;
+        let min_timeout_ms = i64::from(self.fetch_max_wait_ms) + 1;
         let quorum = &self.quorum;
         at_least("local_id", quorum.local_id.unwrap_or(0).into(), 0)?;
         at_least("election_timeout_ms", quorum.election_timeout_ms.into(), 1)?;
-        at_least("fetch_timeout_ms", quorum.fetch_timeout_ms.into(), above_wait)?;
-        at_least("request_timeout_ms", self.request_timeout_ms.into(), above_wait)?;
+        at_least("fetch_timeout_ms", quorum.fetch_timeout_ms.into(), min_timeout_ms)?;
+        at_least("request_timeout_ms", self.request_timeout_ms.into(), min_timeout_ms)?;
         at_least("fetch_max_bytes", self.fetch_max_bytes.into(), 1)?;
         at_least("fetch_snapshot_max_bytes", self.fetch_snapshot_max_bytes.into(), 1)?;
         at_least("max_batch_bytes", size(self.max_batch_bytes), MIN_BATCH_BYTES)?;

@@ -404,7 +404,7 @@ pub enum Response {
 }
 
 /// The API key of `Vote`.
-const VOTE: i16 = 52;
+const VOTE_API_KEY: i16 = 52;
 
 impl Response {
     /// Builds the `ApiVersions` response of a node that serves the APIs in `api_keys`.
@@ -429,7 +429,7 @@ impl Response {
         supported_versions: Option<SupportedVersions>,
         api_keys: impl IntoIterator<Item = i16>,
     ) -> Self {
-        if error.is_none() && !api_keys.into_iter().any(|key| key == VOTE) {
+        if error.is_none() && !api_keys.into_iter().any(|key| key == VOTE_API_KEY) {
             return Self::Broker;
         }
         Self::ApiVersions { error, supported_versions }

@@ -198,21 +198,21 @@ impl QuorumState {
         self.state.leader_id().is_some_and(|leader| Some(leader) != self.config.local_id)
     }
 
-    /// Transitions to `next`. If `durable` is `Some`, it holds the log's latest voters and the new
-    /// state is persisted.
-    fn transition_to(&mut self, next: EpochState, durable: Option<LogVoters<'_>>) -> Entered {
-        let persist =
-            durable.map(|log| Persist { election: next.election(), version: log.kraft_version });
+    /// Transitions to `next`. If `persist_with` is `Some`, it holds the log's latest voters and the
+    /// new state is persisted.
+    fn transition_to(&mut self, next: EpochState, persist_with: Option<LogVoters<'_>>) -> Entered {
+        let persist = persist_with
+            .map(|log| Persist { election: next.election(), version: log.kraft_version });
         self.generation = self.generation.wrapping_add(1);
         Entered { left: core::mem::replace(&mut self.state, next), persist }
     }
 
-    const fn wrong_state(&self) -> TransitionError {
+    const fn wrong_state_error(&self) -> TransitionError {
         TransitionError::State(self.state.kind())
     }
 
     /// Returns the replica's vote if `epoch` is the current epoch.
-    fn vote_in(&self, epoch: i32) -> Option<ReplicaKey> {
+    fn voted_key_in_epoch(&self, epoch: i32) -> Option<ReplicaKey> {
         self.state.voted_key().filter(|_| epoch == self.epoch())
     }
 
@@ -259,7 +259,7 @@ impl QuorumState {
         let next = Unattached {
             epoch,
             leader_id,
-            voted_key: self.vote_in(epoch),
+            voted_key: self.voted_key_in_epoch(epoch),
             voters: log.voters.ids().collect(),
             high_watermark: self.state.high_watermark(),
             election_timeout_ms: timeout_ms,
@@ -286,13 +286,13 @@ impl QuorumState {
             return Err(TransitionError::Itself { id: leader_id });
         }
         let timeout_ms = match &self.state {
-            _ if self.state.leader_id().is_some() => return Err(self.wrong_state()),
+            _ if self.state.leader_id().is_some() => return Err(self.wrong_state_error()),
             _ if self.is_observer(log) => i64::MAX,
             EpochState::Unattached(state) => state.remaining_election_ms(now),
             EpochState::Prospective(state) => state.remaining_election_ms(now),
             EpochState::Candidate(state) => state.remaining_election_ms(now),
             EpochState::Follower(_) | EpochState::Leader(_) | EpochState::Resigned(_) => {
-                return Err(self.wrong_state());
+                return Err(self.wrong_state_error());
             }
         };
         let next = Unattached {
@@ -341,7 +341,7 @@ impl QuorumState {
         now: Monotonic,
     ) -> Result<Entered, TransitionError> {
         if !matches!(self.state, EpochState::Unattached(_) | EpochState::Prospective(_)) {
-            return Err(self.wrong_state());
+            return Err(self.wrong_state_error());
         }
         let local_id = self.config.local_id.ok_or(TransitionError::NoNodeId)?;
         if key.id == local_id {
@@ -389,7 +389,7 @@ impl QuorumState {
     ) -> Result<Entered, TransitionError> {
         let local_key = self.local_voter(log)?;
         if matches!(self.state, EpochState::Leader(_) | EpochState::Prospective(_)) {
-            return Err(self.wrong_state());
+            return Err(self.wrong_state_error());
         }
         let next = Prospective {
             epoch: self.epoch(),
@@ -417,7 +417,7 @@ impl QuorumState {
     ) -> Result<Entered, TransitionError> {
         let local_key = self.local_voter(log)?;
         if !matches!(self.state, EpochState::Prospective(_)) {
-            return Err(self.wrong_state());
+            return Err(self.wrong_state_error());
         }
         let next = Candidate {
             epoch: self.epoch().checked_add(1).ok_or(TransitionError::LastEpoch)?,
@@ -442,7 +442,9 @@ impl QuorumState {
         now: Monotonic,
     ) -> Result<Entered, TransitionError> {
         self.local_voter(log)?;
-        let EpochState::Candidate(candidate) = &self.state else { return Err(self.wrong_state()) };
+        let EpochState::Candidate(candidate) = &self.state else {
+            return Err(self.wrong_state_error());
+        };
         let tally = candidate.tally();
         if !tally.is_granted() {
             return Err(TransitionError::NotElected);
@@ -490,7 +492,7 @@ impl QuorumState {
         }
         if epoch == current {
             match &self.state {
-                EpochState::Leader(_) => return Err(self.wrong_state()),
+                EpochState::Leader(_) => return Err(self.wrong_state_error()),
                 EpochState::Follower(state)
                     if state.leader_endpoints().len() >= leader_endpoints.len() =>
                 {
@@ -501,7 +503,7 @@ impl QuorumState {
             }
         }
         let next = Follower {
-            voted_key: self.vote_in(epoch),
+            voted_key: self.voted_key_in_epoch(epoch),
             high_watermark: self.state.high_watermark(),
             ..new_follower(&self.config, epoch, leader_id, leader_endpoints, log, now)
         };
@@ -523,7 +525,7 @@ impl QuorumState {
         random: &mut impl Random,
         now: Monotonic,
     ) -> Result<Entered, TransitionError> {
-        let EpochState::Leader(leader) = &self.state else { return Err(self.wrong_state()) };
+        let EpochState::Leader(leader) = &self.state else { return Err(self.wrong_state_error()) };
         let (epoch, local_id) = (leader.epoch(), leader.id());
         let next =
             new_resigned(&self.config, epoch, local_id, preferred_successors, log, random, now);

@@ -10,7 +10,7 @@ use thiserror::Error;
 
 /// The maximum line length in bytes. It exceeds any valid file, and bounds the cost of parsing a
 /// corrupt one.
-const MAX_LEN: usize = 1 << 20;
+const MAX_LINE_BYTES: usize = 1 << 20;
 
 /// The string for "no directory id".
 const NO_DIRECTORY: &str = "AAAAAAAAAAAAAAAAAAAAAA";
@@ -23,7 +23,7 @@ const NO_NODE: i32 = -1;
 #[non_exhaustive]
 pub enum QuorumStateError {
     /// The first line exceeds the maximum length of a valid file.
-    #[error("the first line has {length} bytes, at most {MAX_LEN} are read")]
+    #[error("the first line has {length} bytes, at most {MAX_LINE_BYTES} are read")]
     Length {
         /// The first line's length.
         length: usize,
@@ -94,12 +94,12 @@ impl ElectionState {
     /// The first line is not a valid quorum-state object.
     pub fn from_file(content: &[u8]) -> Result<Self, QuorumStateError> {
         let line = content.split(|byte| matches!(byte, b'\n' | b'\r')).next().unwrap_or_default();
-        if line.len() > MAX_LEN {
+        if line.len() > MAX_LINE_BYTES {
             return Err(QuorumStateError::Length { length: line.len() });
         }
         let fields: Map<String, Value> = serde_json::from_slice(line)
             .map_err(|error| QuorumStateError::NotAnObject { reason: error.to_string() })?;
-        let fields = Fields(&fields);
+        let fields = JsonFields(&fields);
 
         let version = fields.0.get("data_version").ok_or(QuorumStateError::NoVersion)?;
         let version = version.as_i64().ok_or(QuorumStateError::Field { field: "data_version" })?;
@@ -119,7 +119,7 @@ impl ElectionState {
         let leader_id = fields.node_id("leaderId")?;
         let voted_id = fields.node_id("votedId")?;
         Ok(Self::new(
-            fields.at_least("leaderEpoch", i32::MIN)?,
+            fields.int32_at_least("leaderEpoch", i32::MIN)?,
             leader_id,
             voted_id.map(|id| ReplicaKey { id, directory_id }),
             voters,
@@ -128,9 +128,9 @@ impl ElectionState {
 }
 
 /// The fields of the file's object.
-struct Fields<'a>(&'a Map<String, Value>);
+struct JsonFields<'a>(&'a Map<String, Value>);
 
-impl Fields<'_> {
+impl JsonFields<'_> {
     fn get(&self, field: &'static str) -> Result<&Value, QuorumStateError> {
         self.0.get(field).ok_or(QuorumStateError::Field { field })
     }
@@ -143,19 +143,21 @@ impl Fields<'_> {
         self.get(field)?.as_i64().ok_or(QuorumStateError::Field { field })
     }
 
-    fn at_least(&self, field: &'static str, min: i32) -> Result<i32, QuorumStateError> {
+    fn int32_at_least(&self, field: &'static str, min: i32) -> Result<i32, QuorumStateError> {
         let number = i32::try_from(self.integer(field)?).ok().filter(|number| *number >= min);
         number.ok_or(QuorumStateError::Field { field })
     }
 
     fn node_id(&self, field: &'static str) -> Result<Option<i32>, QuorumStateError> {
-        Ok(Some(self.at_least(field, NO_NODE)?).filter(|id| *id != NO_NODE))
+        Ok(Some(self.int32_at_least(field, NO_NODE)?).filter(|id| *id != NO_NODE))
     }
 
     fn voters(&self) -> Result<Vec<i32>, QuorumStateError> {
         let field = "currentVoters";
         let voters = self.get(field)?.as_array().ok_or(QuorumStateError::Field { field })?;
-        let ids = voters.iter().map(|voter| Fields(voter.as_object()?).at_least("voterId", 0).ok());
+        let ids = voters
+            .iter()
+            .map(|voter| JsonFields(voter.as_object()?).int32_at_least("voterId", 0).ok());
         ids.collect::<Option<_>>().ok_or(QuorumStateError::Field { field })
     }
 

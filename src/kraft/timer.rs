@@ -11,9 +11,9 @@ pub(super) struct Timer {
 }
 
 impl Timer {
-    /// A timer that expires in `ms` milliseconds.
-    pub(super) fn new(ms: i64, now: Monotonic) -> Self {
-        Self { started_at: now, deadline: now.saturating_add(ms) }
+    /// A timer that expires in `duration_ms` milliseconds.
+    pub(super) fn new(duration_ms: i64, now: Monotonic) -> Self {
+        Self { started_at: now, deadline: now.saturating_add(duration_ms) }
     }
 
     pub(super) const fn deadline(self) -> Monotonic {
@@ -25,10 +25,10 @@ impl Timer {
         self.deadline.millis_since(self.started_at.max(now))
     }
 
-    /// Restarts the timer, to expire in `ms` milliseconds.
-    pub(super) fn reset(&mut self, ms: i64, now: Monotonic) {
+    /// Restarts the timer, to expire in `duration_ms` milliseconds.
+    pub(super) fn reset(&mut self, duration_ms: i64, now: Monotonic) {
         self.started_at = self.started_at.max(now);
-        self.deadline = self.started_at.saturating_add(ms);
+        self.deadline = self.started_at.saturating_add(duration_ms);
     }
 }
 

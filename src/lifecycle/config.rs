@@ -97,12 +97,12 @@ impl Registration {
     /// features to the operator.
     pub fn unsupported_features<'a>(&'a self, image: &'a ClusterImage) -> Vec<(&'a str, i16)> {
         let is_listed = |name: &str| self.features.iter().any(|feature| &*feature.name == name);
-        let listed = self.features.iter().filter_map(|feature| {
+        let unsupported_listed = self.features.iter().filter_map(|feature| {
             let level = image.feature(&feature.name);
             let is_in_image = &*feature.name != KRAFT_VERSION && image.metadata_version().is_some();
             (is_in_image && !feature.levels.contains(&level)).then_some((&*feature.name, level))
         });
-        listed.chain(image.features().filter(|(name, _)| !is_listed(name))).collect()
+        unsupported_listed.chain(image.features().filter(|(name, _)| !is_listed(name))).collect()
     }
 }
 

@@ -33,8 +33,8 @@ pub fn directory_assignments(
         return Vec::new();
     }
     let is_upgrade = update.previous().metadata_version() < Some(MV_DIRECTORIES);
-    let all = is_upgrade.then(|| update.from_empty());
-    let partitions = all.as_ref().unwrap_or(update).partitions();
+    let full_update = is_upgrade.then(|| update.from_empty());
+    let partitions = full_update.as_ref().unwrap_or(update).partitions();
     let misplaced = partitions.filter_map(|changed| {
         let assigned = changed.after?.directory(broker)?;
         let partition = TopicIdPartition::new(changed.topic_id, changed.partition);

@@ -36,20 +36,20 @@ pub struct BrokerLifecycle {
     /// A request became due while another was in flight, so the next request is sent without a
     /// delay.
     is_request_due: bool,
-    in_flight: Option<InFlight>,
+    in_flight: Option<InFlightRequest>,
     next_request_at: Option<Monotonic>,
     registration_deadline: Option<Monotonic>,
     metadata_offset: i64,
     metadata_version: i16,
     /// The failed log directories, in the order of their failures.
-    offline: Vec<OfflineDirectory>,
-    cordoned: Vec<LogDirectoryId>,
+    offline_directories: Vec<OfflineDirectory>,
+    cordoned_directories: Vec<LogDirectoryId>,
     effects: VecDeque<LifecycleEffect>,
     stats: LifecycleStats,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct InFlight {
+struct InFlightRequest {
     request: RequestId,
     /// For a heartbeat, the number of offline directories that it reports. `None` for a
     /// registration.
@@ -88,8 +88,8 @@ impl BrokerLifecycle {
             next_request_at: None,
             metadata_offset: -1,
             metadata_version: 0,
-            offline: Vec::new(),
-            cordoned: Vec::new(),
+            offline_directories: Vec::new(),
+            cordoned_directories: Vec::new(),
             effects: VecDeque::new(),
             stats: LifecycleStats::default(),
         };
@@ -105,7 +105,8 @@ impl BrokerLifecycle {
 
     /// When to call [`handle_timeout`](Self::handle_timeout).
     pub fn next_deadline(&self) -> Option<Monotonic> {
-        let directories = self.offline.iter().filter_map(|directory| directory.deadline);
+        let directories =
+            self.offline_directories.iter().filter_map(|directory| directory.deadline);
         directories.chain(self.next_request_at).chain(self.registration_deadline).min()
     }
 
@@ -116,7 +117,7 @@ impl BrokerLifecycle {
             error!(timeout_ms = self.config.registration_timeout_ms, "the registration timed out");
             self.close();
         }
-        for OfflineDirectory { id, deadline } in &mut self.offline {
+        for OfflineDirectory { id, deadline } in &mut self.offline_directories {
             if expire(deadline) {
                 error!(directory = %id, "the controller has not learnt of a failed directory");
                 self.effects.push_back(LifecycleEffect::Halt { directory: *id });
@@ -147,7 +148,7 @@ impl BrokerLifecycle {
                 info!(broker = self.config.registration.broker_id, epoch, "registered");
                 (self.epoch, self.is_registered) = (Some(epoch), true);
                 self.registration_deadline = None;
-                self.schedule(0, now);
+                self.schedule_request(0, now);
             }
             Err(error) => self.handle_error("BrokerRegistration", error, now),
         }
@@ -163,12 +164,14 @@ impl BrokerLifecycle {
     ) {
         let in_flight =
             self.in_flight.take_if(|it| it.request == request && it.offline_count.is_some());
-        let Some(InFlight { offline_count: Some(offline_count), .. }) = in_flight else { return };
+        let Some(InFlightRequest { offline_count: Some(offline_count), .. }) = in_flight else {
+            return;
+        };
         let response = match result {
             Ok(response) => response,
             Err(error) => return self.handle_error("BrokerHeartbeat", error, now),
         };
-        for directory in self.offline.iter_mut().take(offline_count) {
+        for directory in self.offline_directories.iter_mut().take(offline_count) {
             directory.deadline = None;
         }
         let mut delay_ms = self.config.heartbeat_interval_ms;
@@ -189,7 +192,7 @@ impl BrokerLifecycle {
             }
             _ => {}
         }
-        self.schedule(delay_ms, now);
+        self.schedule_request(delay_ms, now);
     }
 
     /// Reports a metadata update after the host has applied it. Heartbeats carry the update's
@@ -221,13 +224,13 @@ impl BrokerLifecycle {
     /// Re-registers the broker. The broker keeps its epoch and its state.
     pub fn register_again(&mut self, now: Monotonic) {
         self.is_registered = false;
-        self.schedule(0, now);
+        self.schedule_request(0, now);
     }
 
     /// Reports that the broker is ready to be unfenced.
     pub fn ready(&mut self, now: Monotonic) {
         self.is_ready = true;
-        self.schedule(0, now);
+        self.schedule_request(0, now);
     }
 
     /// Reports that a log directory has failed. A broker with only one directory should stop
@@ -240,13 +243,13 @@ impl BrokerLifecycle {
         if self.state == BrokerState::ShuttingDown {
             return;
         }
-        if !self.offline.iter().any(|directory| directory.id == id) {
+        if !self.offline_directories.iter().any(|directory| directory.id == id) {
             warn!(directory = %id, "a log directory has failed");
             let deadline = now.saturating_add(self.config.directory_failure_timeout_ms.into());
-            self.offline.push(OfflineDirectory { id, deadline: Some(deadline) });
+            self.offline_directories.push(OfflineDirectory { id, deadline: Some(deadline) });
         }
         if self.is_registered {
-            self.schedule(0, now);
+            self.schedule_request(0, now);
         }
     }
 
@@ -256,11 +259,11 @@ impl BrokerLifecycle {
         if self.metadata_version < MV_CORDONING {
             return;
         }
-        self.cordoned = directories.into();
-        sort(&mut self.cordoned);
-        self.cordoned.dedup();
+        self.cordoned_directories = directories.into();
+        sort(&mut self.cordoned_directories);
+        self.cordoned_directories.dedup();
         if self.is_registered {
-            self.schedule(0, now);
+            self.schedule_request(0, now);
         }
     }
 
@@ -271,7 +274,7 @@ impl BrokerLifecycle {
         match self.state {
             BrokerState::Running => {
                 self.transition_to(BrokerState::PendingControlledShutdown);
-                self.schedule(0, now);
+                self.schedule_request(0, now);
             }
             BrokerState::PendingControlledShutdown => {}
             _ => self.close(),
@@ -282,7 +285,7 @@ impl BrokerLifecycle {
     pub fn close(&mut self) {
         if self.state != BrokerState::ShuttingDown {
             (self.in_flight, self.next_request_at, self.registration_deadline) = (None, None, None);
-            self.offline.clear();
+            self.offline_directories.clear();
             self.effects.retain(|effect| {
                 !matches!(
                     effect,
@@ -324,11 +327,11 @@ impl BrokerLifecycle {
         self.stats.failures += 1;
         self.effects.push_back(LifecycleEffect::Failed(error));
         self.is_request_due = false;
-        self.schedule(self.config.heartbeat_interval_ms, now);
+        self.schedule_request(self.config.heartbeat_interval_ms, now);
     }
 
     /// Reschedules the next request to be sent after `delay_ms`.
-    fn schedule(&mut self, delay_ms: u32, now: Monotonic) {
+    fn schedule_request(&mut self, delay_ms: u32, now: Monotonic) {
         if self.state == BrokerState::ShuttingDown {
             return;
         }
@@ -348,10 +351,11 @@ impl BrokerLifecycle {
         let request = RequestId(self.stats.registrations + self.stats.heartbeats);
         let Some(broker_epoch) = self.epoch.filter(|_| self.is_registered) else {
             self.stats.registrations += 1;
-            self.in_flight = Some(InFlight { request, offline_count: None });
+            self.in_flight = Some(InFlightRequest { request, offline_count: None });
             return self.effects.push_back(LifecycleEffect::Register { request });
         };
-        let mut offline_directories: Vec<_> = self.offline.iter().map(|it| it.id).collect();
+        let mut offline_directories: Vec<_> =
+            self.offline_directories.iter().map(|it| it.id).collect();
         sort(&mut offline_directories);
         let has_cordoning =
             self.state > BrokerState::Starting && self.metadata_version >= MV_CORDONING;
@@ -362,10 +366,11 @@ impl BrokerLifecycle {
             want_fence: !self.is_ready,
             want_shut_down: self.state == BrokerState::PendingControlledShutdown,
             offline_directories,
-            cordoned_directories: has_cordoning.then(|| self.cordoned.clone()),
+            cordoned_directories: has_cordoning.then(|| self.cordoned_directories.clone()),
         };
         self.stats.heartbeats += 1;
-        self.in_flight = Some(InFlight { request, offline_count: Some(self.offline.len()) });
+        self.in_flight =
+            Some(InFlightRequest { request, offline_count: Some(self.offline_directories.len()) });
         self.effects.push_back(LifecycleEffect::Heartbeat { request, heartbeat });
     }
 }

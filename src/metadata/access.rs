@@ -15,16 +15,19 @@ use rpds::RedBlackTreeMapSync;
 ///
 /// Keys therefore sort by record type, in the order of a snapshot: quotas, ACLs, credentials,
 /// tokens.
-pub(super) type Key = Arc<[u8]>;
+pub(super) type AccessEntryKey = Arc<[u8]>;
 
 /// Maps each entry's key to the encoded record that set the entry. It has no `Debug`, since
 /// credentials are secret.
 #[derive(Clone, Default, PartialEq, Eq)]
-pub(super) struct AccessRecords(RedBlackTreeMapSync<Key, Arc<[u8]>>);
+pub(super) struct AccessRecords(RedBlackTreeMapSync<AccessEntryKey, Arc<[u8]>>);
 
 impl AccessRecords {
     /// Applies a record that sets or removes an entry. Returns the entry's key.
-    pub(super) fn replay(&mut self, record: &MetadataRecord<'_>) -> Result<Key, ReplayError> {
+    pub(super) fn replay(
+        &mut self,
+        record: &MetadataRecord<'_>,
+    ) -> Result<AccessEntryKey, ReplayError> {
         match *record {
             MetadataRecord::AccessControlEntry(acl) => {
                 self.set(&RemoveAccessControlEntryRecord { id: acl.id }.into(), record)
@@ -53,14 +56,14 @@ impl AccessRecords {
         &mut self,
         removal: &MetadataRecord<'_>,
         record: &MetadataRecord<'_>,
-    ) -> Result<Key, ReplayError> {
-        let key = Key::from(removal.to_bytes(0)?);
+    ) -> Result<AccessEntryKey, ReplayError> {
+        let key = AccessEntryKey::from(removal.to_bytes(0)?);
         self.0.insert_mut(Arc::clone(&key), record.to_bytes(0)?.into());
         Ok(key)
     }
 
-    fn remove(&mut self, removal: &MetadataRecord<'_>) -> Result<Key, ReplayError> {
-        let key = Key::from(removal.to_bytes(0)?);
+    fn remove(&mut self, removal: &MetadataRecord<'_>) -> Result<AccessEntryKey, ReplayError> {
+        let key = AccessEntryKey::from(removal.to_bytes(0)?);
         match (self.0.remove_mut(&key), removal) {
             (false, MetadataRecord::RemoveAccessControlEntry(acl)) => {
                 Err(ReplayError::UnknownAcl { id: acl.id })
@@ -69,12 +72,12 @@ impl AccessRecords {
         }
     }
 
-    pub(super) fn keys(&self) -> impl Iterator<Item = &Key> {
+    pub(super) fn keys(&self) -> impl Iterator<Item = &AccessEntryKey> {
         self.0.keys()
     }
 
     /// The bytes of the record that set this entry.
-    pub(super) fn get(&self, key: &Key) -> Option<&[u8]> {
+    pub(super) fn get(&self, key: &AccessEntryKey) -> Option<&[u8]> {
         self.0.get(key).map(|value| &**value)
     }
 
@@ -83,9 +86,10 @@ impl AccessRecords {
     }
 
     pub(super) fn has_acls(&self) -> bool {
-        let lowest = MetadataRecord::from(RemoveAccessControlEntryRecord::default()).to_bytes(0);
-        let lowest = Key::from(lowest.unwrap_or_default());
-        let mut from_acls = self.0.range((Bound::Included(lowest), Bound::Unbounded));
+        let lowest_acl_key =
+            MetadataRecord::from(RemoveAccessControlEntryRecord::default()).to_bytes(0);
+        let lowest_acl_key = AccessEntryKey::from(lowest_acl_key.unwrap_or_default());
+        let mut from_acls = self.0.range((Bound::Included(lowest_acl_key), Bound::Unbounded));
         let first = from_acls.next().and_then(|(_, value)| decode(value));
         matches!(first, Some(MetadataRecord::AccessControlEntry(_)))
     }

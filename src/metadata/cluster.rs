@@ -205,10 +205,10 @@ pub(super) fn check_replicas(
     replicas: &[i32],
 ) -> Result<(), ImageError> {
     /// Up to this many replicas are compared pairwise, which allocates nothing.
-    const MAX_PAIRWISE: usize = 16;
+    const MAX_PAIRWISE_REPLICAS: usize = 16;
     let mut seen = BTreeSet::new();
     for (index, &broker) in replicas.iter().enumerate() {
-        let is_duplicate = if replicas.len() <= MAX_PAIRWISE {
+        let is_duplicate = if replicas.len() <= MAX_PAIRWISE_REPLICAS {
             replicas.iter().take(index).any(|&earlier| earlier == broker)
         } else {
             !seen.insert(broker)
@@ -231,10 +231,10 @@ impl DirtyIds {
     pub(super) fn difference(self, before: &ClusterImage, after: &ClusterImage) -> ImageChanges {
         let mut changes = ImageChanges::default();
         for id in self.topics {
-            let named = |image: &ClusterImage| {
+            let topic_in = |image: &ClusterImage| {
                 image.topics.get(&id).map(|topic| ChangedTopic { id, name: topic.name.clone() })
             };
-            match (named(before), named(after)) {
+            match (topic_in(before), topic_in(after)) {
                 (Some(before), Some(after)) if before == after => changes.changed.push(after),
                 // An id that was reused for a topic with another name is in both lists.
                 (before, after) => {

@@ -22,19 +22,21 @@ impl ConfigResourceType {
 type ByName<T> = RedBlackTreeMapSync<Arc<str>, T>;
 
 /// The keys and values of one resource.
-pub(super) type Entries = ByName<Arc<str>>;
+pub(super) type ConfigEntries = ByName<Arc<str>>;
 
 /// The configs, by resource type and resource name. It has no `Debug`, since values may be
 /// passwords. Invariant: no nested map is empty.
 #[derive(Clone, Default, PartialEq, Eq)]
-pub(super) struct Configs(RedBlackTreeMapSync<ConfigResourceType, ByName<Entries>>);
+pub(super) struct Configs(RedBlackTreeMapSync<ConfigResourceType, ByName<ConfigEntries>>);
 
 impl Configs {
-    pub(super) fn get(&self, kind: ConfigResourceType, name: &str) -> Option<&Entries> {
+    pub(super) fn get(&self, kind: ConfigResourceType, name: &str) -> Option<&ConfigEntries> {
         self.0.get(&kind)?.get(name)
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = (ConfigResourceType, &Arc<str>, &Entries)> {
+    pub(super) fn iter(
+        &self,
+    ) -> impl Iterator<Item = (ConfigResourceType, &Arc<str>, &ConfigEntries)> {
         self.0.iter().flat_map(|(&kind, resources)| {
             resources.iter().map(move |(name, entries)| (kind, name, entries))
         })

@@ -56,7 +56,7 @@ pub struct MetadataLoader {
     committed: StagedImage,
     /// The log position of the last record in `committed`; `None` before the first record.
     position: Option<LogPosition>,
-    is_unpublished: bool,
+    has_unpublished_records: bool,
     /// `committed` with the records of the open transaction.
     transaction: Option<StagedImage>,
     stats: LoaderStats,
@@ -68,7 +68,7 @@ struct StagedImage {
     image: ClusterImage,
     /// The entries that may have changed since the last publication, or for a transaction since it
     /// began.
-    dirty: DirtyKeys,
+    dirty_keys: DirtyKeys,
 }
 
 /// Counters of a [`MetadataLoader`], for metrics.
@@ -142,7 +142,8 @@ impl MetadataLoader {
         }
         let (image, faults) = snapshot::read(bytes)?;
         info!(end_offset, epoch, topics = image.topic_count(), "loaded a metadata snapshot");
-        self.committed = StagedImage { dirty: DirtyKeys::all([&self.published, &image]), image };
+        self.committed =
+            StagedImage { dirty_keys: DirtyKeys::all([&self.published, &image]), image };
         self.transaction = None;
         self.advance(LogPosition { offset: end_offset - 1, epoch, ends_batch: true });
         self.stats.snapshots += 1;
@@ -176,13 +177,13 @@ impl MetadataLoader {
     ///
     /// While a metadata transaction is open, the published image does not include its records.
     pub fn publish(&mut self) -> Option<ImageUpdate> {
-        let position = self.position.filter(|_| mem::take(&mut self.is_unpublished))?;
-        let StagedImage { image, dirty } = &mut self.committed;
+        let position = self.position.filter(|_| mem::take(&mut self.has_unpublished_records))?;
+        let StagedImage { image, dirty_keys } = &mut self.committed;
         image.offset = position.offset;
         let previous = mem::replace(&mut self.published, image.clone());
         self.stats.publications += 1;
         let has_faults = self.stats.faults > 0;
-        Some(ImageUpdate::new(previous, image.clone(), position, has_faults, mem::take(dirty)))
+        Some(ImageUpdate::new(previous, image.clone(), position, has_faults, mem::take(dirty_keys)))
     }
 
     /// The image that was published last.
@@ -207,7 +208,8 @@ impl MetadataLoader {
 
     /// Applies a batch that has been validated.
     fn apply(&mut self, batch: Batch<'_>, faults: &mut Vec<Fault>) -> Result<(), LoadError> {
-        let (epoch, last) = (batch.0.header().partition_leader_epoch, batch.end_offset() - 1);
+        let (epoch, last_offset) =
+            (batch.0.header().partition_leader_epoch, batch.end_offset() - 1);
         for value in batch.values()? {
             let value = value?;
             if value.offset >= self.stats.next_offset {
@@ -216,7 +218,7 @@ impl MetadataLoader {
                 self.advance(LogPosition { offset: value.offset, epoch, ends_batch: false });
             }
         }
-        self.advance(LogPosition { offset: last, epoch, ends_batch: true });
+        self.advance(LogPosition { offset: last_offset, epoch, ends_batch: true });
         self.stats.batches += 1;
         Ok(())
     }
@@ -229,11 +231,11 @@ impl MetadataLoader {
         match (record, &mut self.transaction) {
             (MetadataRecord::BeginTransaction(_), None) => {
                 let image = self.committed.image.clone();
-                self.transaction = Some(StagedImage { image, dirty: DirtyKeys::default() });
+                self.transaction = Some(StagedImage { image, dirty_keys: DirtyKeys::default() });
             }
             (MetadataRecord::EndTransaction(_), Some(transaction)) => {
                 self.committed.image = mem::take(&mut transaction.image);
-                self.committed.dirty.extend(mem::take(&mut transaction.dirty));
+                self.committed.dirty_keys.extend(mem::take(&mut transaction.dirty_keys));
                 self.transaction = None;
             }
             (MetadataRecord::AbortTransaction(abort), Some(_)) => {
@@ -241,9 +243,9 @@ impl MetadataLoader {
                 self.transaction = None;
             }
             (_, transaction) => {
-                let StagedImage { image, dirty } =
+                let StagedImage { image, dirty_keys } =
                     transaction.as_mut().unwrap_or(&mut self.committed);
-                image.replay(record, dirty)?;
+                image.replay(record, dirty_keys)?;
             }
         }
         Ok(())
@@ -254,7 +256,7 @@ impl MetadataLoader {
         self.stats.next_offset = position.offset.saturating_add(1);
         if self.transaction.is_none() {
             self.position = Some(position);
-            self.is_unpublished = true;
+            self.has_unpublished_records = true;
         }
     }
 

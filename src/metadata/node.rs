@@ -168,7 +168,7 @@ impl BrokerRegistration {
             is_fenced: record.fenced,
             is_in_controlled_shutdown: record.in_controlled_shutdown,
             is_migrating_zk_broker: record.is_migrating_zk_broker,
-            directories: sorted(record.log_dirs),
+            directories: sorted_directories(record.log_dirs),
             cordoned_directories: record.cordoned_log_dirs.map(|list| list.iter().collect()),
         })
     }
@@ -196,7 +196,7 @@ impl BrokerRegistration {
             }
         }
         if !record.log_dirs.is_empty() {
-            next.directories = sorted(record.log_dirs);
+            next.directories = sorted_directories(record.log_dirs);
         }
         if let Some(cordoned) = record.cordoned_log_dirs {
             next.cordoned_directories = Some(cordoned.iter().collect());
@@ -235,7 +235,7 @@ pub(super) fn to_arc_str(string: Text<'_>) -> Arc<str> {
     Arc::from(&*string.to_str_lossy())
 }
 
-fn sorted(directories: List<'_, LogDirectoryId>) -> Arc<[LogDirectoryId]> {
+fn sorted_directories(directories: List<'_, LogDirectoryId>) -> Arc<[LogDirectoryId]> {
     let mut directories: Vec<_> = directories.iter().collect();
     crate::sort::sort(&mut directories);
     directories.into()

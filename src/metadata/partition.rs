@@ -8,7 +8,7 @@ use alloc::sync::Arc;
 use core::fmt;
 
 /// The maximum number of replicas that are stored inline, without an allocation.
-const MAX_INLINE: usize = 3;
+const MAX_INLINE_REPLICAS: usize = 3;
 
 /// The controller's state of a partition: its replicas, leader, ISR and epochs.
 #[derive(Clone, PartialEq, Eq)]
@@ -30,15 +30,15 @@ enum StoredLists {
     Inline {
         replica_count: u8,
         isr_count: u8,
-        replicas: [i32; MAX_INLINE],
-        isr: [i32; MAX_INLINE],
-        directories: [LogDirectoryId; MAX_INLINE],
+        replicas: [i32; MAX_INLINE_REPLICAS],
+        isr: [i32; MAX_INLINE_REPLICAS],
+        directories: [LogDirectoryId; MAX_INLINE_REPLICAS],
     },
     Boxed {
         /// The lists of [`ReplicaLists::brokers`], concatenated.
         brokers: Box<[i32]>,
         /// Where each list ends in `brokers`.
-        ends: [u32; 6],
+        list_ends: [u32; 6],
         directories: Box<[LogDirectoryId]>,
     },
 }
@@ -65,7 +65,7 @@ impl<'a> ReplicaLists<'a> {
     fn to_stored(&self) -> StoredLists {
         let [replicas, isr, others @ ..] = self.brokers();
         let inline_count = |list: &List<'_, i32>| {
-            u8::try_from(list.len()).ok().filter(|_| list.len() <= MAX_INLINE)
+            u8::try_from(list.len()).ok().filter(|_| list.len() <= MAX_INLINE_REPLICAS)
         };
         if let (Some(replica_count), Some(isr_count)) = (inline_count(replicas), inline_count(isr))
             && others.iter().all(|list| list.is_empty())
@@ -73,20 +73,20 @@ impl<'a> ReplicaLists<'a> {
             return StoredLists::Inline {
                 replica_count,
                 isr_count,
-                replicas: padded(replicas.iter()),
-                isr: padded(isr.iter()),
-                directories: padded(self.directories.iter()),
+                replicas: to_inline_array(replicas.iter()),
+                isr: to_inline_array(isr.iter()),
+                directories: to_inline_array(self.directories.iter()),
             };
         }
         let mut end = 0_u32;
-        let ends = self.brokers().map(|list| {
+        let list_ends = self.brokers().map(|list| {
             end = end.saturating_add(list.len().try_into().unwrap_or(u32::MAX));
             end
         });
         let migrating = core::iter::repeat(LogDirectoryId::MIGRATING);
         StoredLists::Boxed {
             brokers: self.brokers().into_iter().flatten().collect(),
-            ends,
+            list_ends,
             directories: self.directories.iter().chain(migrating).take(replicas.len()).collect(),
         }
     }
@@ -108,8 +108,8 @@ impl<'a> ReplicaLists<'a> {
 }
 
 #[inline]
-fn padded<T: Copy + Default>(values: impl Iterator<Item = T>) -> [T; MAX_INLINE] {
-    let mut array = [T::default(); MAX_INLINE];
+fn to_inline_array<T: Copy + Default>(values: impl Iterator<Item = T>) -> [T; MAX_INLINE_REPLICAS] {
+    let mut array = [T::default(); MAX_INLINE_REPLICAS];
     for (target, value) in array.iter_mut().zip(values) {
         *target = value;
     }
@@ -200,8 +200,8 @@ impl PartitionRegistration {
                 list.get(..usize::from(*count))
             }
             (StoredLists::Inline { .. }, _) => None,
-            (StoredLists::Boxed { brokers, ends, .. }, _) => {
-                let end = |index: usize| ends.get(index).map_or(0, |&end| end as usize);
+            (StoredLists::Boxed { brokers, list_ends, .. }, _) => {
+                let end = |index: usize| list_ends.get(index).map_or(0, |&end| end as usize);
                 brokers.get(index.checked_sub(1).map_or(0, end)..end(index))
             }
         };

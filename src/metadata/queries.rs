@@ -23,7 +23,7 @@ pub(super) struct ClusterState {
     pub(super) controllers: RedBlackTreeMapSync<i32, ControllerRegistration>,
     pub(super) configs: Configs,
     pub(super) next_producer_id: Option<i64>,
-    pub(super) access: AccessRecords,
+    pub(super) access_records: AccessRecords,
 }
 
 /// The content of the metadata log. Each lookup costs O(log *n*).
@@ -133,12 +133,12 @@ impl ClusterImage {
     /// The client quotas, ACLs, SCRAM credentials and delegation tokens, in that order, as the
     /// records that set them. Enforcing them is the host's job.
     pub fn access_records(&self) -> impl Iterator<Item = MetadataRecord<'_>> {
-        self.state.access.records()
+        self.state.access_records.records()
     }
 
     /// Whether the cluster has ACLs. If so, a broker without an authorizer should not become ready,
     /// because it would give all clients access to its partitions.
     pub fn has_acls(&self) -> bool {
-        self.state.access.has_acls()
+        self.state.access_records.has_acls()
     }
 }

@@ -17,7 +17,8 @@ use crate::topic::{TopicId, TopicName};
 use alloc::vec::Vec;
 
 impl ClusterImage {
-    /// Applies a record, and adds to `dirty` what it may have changed. An error changes nothing.
+    /// Applies a record, and adds to `dirty_keys` what it may have changed. An error changes
+    /// nothing.
     ///
     /// Deviation: after a partition record of an unknown topic, Kafka loses all records since the
     /// last published image. When a topic is removed, Kafka also keeps any of its configs that were
@@ -25,41 +26,41 @@ impl ClusterImage {
     pub(super) fn replay(
         &mut self,
         record: &MetadataRecord<'_>,
-        dirty: &mut DirtyKeys,
+        dirty_keys: &mut DirtyKeys,
     ) -> Result<(), ReplayError> {
         match record {
             MetadataRecord::Topic(topic) => {
                 self.create_topic(topic.topic_id, &to_arc_str(topic.name).into())?;
-                dirty.add_topic(topic.topic_id);
+                dirty_keys.add_topic(topic.topic_id);
             }
             MetadataRecord::RemoveTopic(topic) => {
                 let name = self.delete_topic(topic.topic_id)?;
-                dirty.add_topic(topic.topic_id);
-                dirty.configs.insert((ConfigResourceType::TOPIC, name.as_str().into()));
+                dirty_keys.add_topic(topic.topic_id);
+                dirty_keys.configs.insert((ConfigResourceType::TOPIC, name.as_str().into()));
             }
             MetadataRecord::Partition(partition) => {
                 self.topic_mut(partition.topic_id)?.set_partition(partition)?;
-                dirty.add_partition(partition.topic_id, partition.partition_id);
+                dirty_keys.add_partition(partition.topic_id, partition.partition_id);
             }
-            MetadataRecord::PartitionChange(change) => self.change_partition(change, dirty)?,
-            MetadataRecord::ClearElr(clear) => self.clear_elr(clear.topic_name, dirty)?,
+            MetadataRecord::PartitionChange(change) => self.change_partition(change, dirty_keys)?,
+            MetadataRecord::ClearElr(clear) => self.clear_elr(clear.topic_name, dirty_keys)?,
 
             MetadataRecord::RegisterBroker(broker) => {
                 self.brokers.insert_mut(broker.broker_id, BrokerRegistration::from_record(broker)?);
-                dirty.brokers.insert(broker.broker_id);
+                dirty_keys.brokers.insert(broker.broker_id);
             }
             MetadataRecord::UnregisterBroker(broker) => {
                 self.brokers.remove_mut(&broker.broker_id);
-                dirty.brokers.insert(broker.broker_id);
+                dirty_keys.brokers.insert(broker.broker_id);
             }
             MetadataRecord::BrokerRegistrationChange(change) => {
-                self.change_broker(change, dirty)?;
+                self.change_broker(change, dirty_keys)?;
             }
             MetadataRecord::FenceBroker(broker) => {
-                self.change_broker(&fencing_change(broker.id, broker.epoch, 1), dirty)?;
+                self.change_broker(&fencing_change(broker.id, broker.epoch, 1), dirty_keys)?;
             }
             MetadataRecord::UnfenceBroker(broker) => {
-                self.change_broker(&fencing_change(broker.id, broker.epoch, -1), dirty)?;
+                self.change_broker(&fencing_change(broker.id, broker.epoch, -1), dirty_keys)?;
             }
             MetadataRecord::RegisterController(controller) => {
                 let registration = ControllerRegistration::from_record(controller);
@@ -74,7 +75,7 @@ impl ClusterImage {
                 let (resource, value) =
                     (to_arc_str(config.resource_name), config.value.0.map(to_arc_str));
                 self.state.configs.set(kind, &resource, to_arc_str(config.name), value);
-                dirty.configs.insert((kind, resource));
+                dirty_keys.configs.insert((kind, resource));
             }
             MetadataRecord::FeatureLevel(feature) => self.set_feature(feature)?,
             MetadataRecord::ProducerIds(ids) => {
@@ -87,7 +88,7 @@ impl ClusterImage {
             | MetadataRecord::RemoveUserScramCredential(_)
             | MetadataRecord::DelegationToken(_)
             | MetadataRecord::RemoveDelegationToken(_) => {
-                dirty.access.insert(self.state.access.replay(record)?);
+                dirty_keys.access_keys.insert(self.state.access_records.replay(record)?);
             }
 
             MetadataRecord::NoOp(_) | MetadataRecord::ZkMigrationState(_) => {}
@@ -102,20 +103,20 @@ impl ClusterImage {
     fn change_partition(
         &mut self,
         change: &PartitionChangeRecord<'_>,
-        dirty: &mut DirtyKeys,
+        dirty_keys: &mut DirtyKeys,
     ) -> Result<(), ReplayError> {
         let (id, index) = (change.topic_id, change.partition_id);
         let partition = self.topic_mut(id)?.partition_mut(id, index)?;
         let changed = partition.merge(change)?;
         check_replicas(id, index, changed.replicas())?;
         *partition = changed;
-        dirty.add_partition(id, index);
+        dirty_keys.add_partition(id, index);
         Ok(())
     }
 
     /// Clears the eligible leader replicas of a topic, or of all topics if `name` is empty.
     /// O(partitions of those topics).
-    fn clear_elr(&mut self, name: Text<'_>, dirty: &mut DirtyKeys) -> Result<(), ReplayError> {
+    fn clear_elr(&mut self, name: Text<'_>, dirty_keys: &mut DirtyKeys) -> Result<(), ReplayError> {
         let topics: Vec<TopicId> = if name.is_empty() {
             self.topics.keys().copied().collect()
         } else {
@@ -137,7 +138,7 @@ impl ClusterImage {
                     last_known_elr: Some(List::default()),
                     ..PartitionChangeRecord::default()
                 };
-                self.change_partition(&change, dirty)?;
+                self.change_partition(&change, dirty_keys)?;
             }
         }
         Ok(())
@@ -146,13 +147,13 @@ impl ClusterImage {
     fn change_broker(
         &mut self,
         change: &BrokerRegistrationChangeRecord<'_>,
-        dirty: &mut DirtyKeys,
+        dirty_keys: &mut DirtyKeys,
     ) -> Result<(), ReplayError> {
         let broker = change.broker_id;
         let changed =
             self.broker(broker).ok_or(ImageError::UnknownBroker { broker })?.merge(change)?;
         self.brokers.insert_mut(broker, changed);
-        dirty.brokers.insert(broker);
+        dirty_keys.brokers.insert(broker);
         Ok(())
     }
 

@@ -21,13 +21,13 @@ use alloc::vec::Vec;
 use core::iter;
 
 /// The types of the control records at both ends of a snapshot.
-const SNAPSHOT_HEADER: i16 = 3;
-const SNAPSHOT_FOOTER: i16 = 4;
+const SNAPSHOT_HEADER_TYPE: i16 = 3;
+const SNAPSHOT_FOOTER_TYPE: i16 = 4;
 
 /// Builds an image from the bytes of a snapshot file.
 pub(super) fn read(mut bytes: &[u8]) -> Result<(ClusterImage, Vec<Fault>), LoadError> {
     let mut batch = Batch::split(&mut bytes, 0)?;
-    if batch.control_type() != Some(SNAPSHOT_HEADER) {
+    if batch.control_type() != Some(SNAPSHOT_HEADER_TYPE) {
         return Err(LoadError::IncompleteSnapshot { missing: "header" });
     }
     let mut reader = SnapshotReader::default();
@@ -35,7 +35,7 @@ pub(super) fn read(mut bytes: &[u8]) -> Result<(ClusterImage, Vec<Fault>), LoadE
         batch = Batch::split(&mut bytes, batch.end_offset())?;
         reader.read_batch(batch)?;
     }
-    if batch.control_type() != Some(SNAPSHOT_FOOTER) {
+    if batch.control_type() != Some(SNAPSHOT_FOOTER_TYPE) {
         return Err(LoadError::IncompleteSnapshot { missing: "footer" });
     }
     reader.finish()
@@ -46,35 +46,35 @@ struct SnapshotReader<'a> {
     image: ClusterImage,
     faults: Vec<Fault>,
     /// Partition records that arrived out of index order: Kafka writes them from a hash table.
-    deferred: Vec<(i32, RecordValue<'a>)>,
+    deferred_partitions: Vec<(i32, RecordValue<'a>)>,
     /// Required by `replay`, but discarded: after a snapshot the whole image is compared.
-    dirty: DirtyKeys,
+    dirty_keys: DirtyKeys,
 }
 
 impl<'a> SnapshotReader<'a> {
     fn read_batch(&mut self, batch: Batch<'a>) -> Result<(), LoadError> {
         // The topic of the previous record, so that it is looked up once for all its partitions.
-        let mut current = None;
+        let mut current_topic = None;
         for value in batch.values()? {
             let value = value?;
             let record = value.decode()?;
             let result = if let MetadataRecord::Partition(partition) = &record {
                 let (id, index) = (partition.topic_id, partition.partition_id);
-                if !matches!(current, Some((current, _)) if current == id) {
-                    current = Some((id, self.image.topic_mut(id)));
+                if !matches!(current_topic, Some((current_id, _)) if current_id == id) {
+                    current_topic = Some((id, self.image.topic_mut(id)));
                 }
-                match &mut current {
+                match &mut current_topic {
                     Some((_, Ok(topic))) if index <= topic.count() => {
                         topic.set_partition(partition)
                     }
                     _ => {
-                        self.deferred.push((index, value));
+                        self.deferred_partitions.push((index, value));
                         continue;
                     }
                 }
             } else {
-                current = None;
-                self.image.replay(&record, &mut self.dirty)
+                current_topic = None;
+                self.image.replay(&record, &mut self.dirty_keys)
             };
             collect_fault(&mut self.faults, value, &record, result);
         }
@@ -82,10 +82,10 @@ impl<'a> SnapshotReader<'a> {
     }
 
     fn finish(mut self) -> Result<(ClusterImage, Vec<Fault>), LoadError> {
-        crate::sort::sort_by_key(&mut self.deferred, |&(index, _)| index);
-        for (_, value) in self.deferred {
+        crate::sort::sort_by_key(&mut self.deferred_partitions, |&(index, _)| index);
+        for (_, value) in self.deferred_partitions {
             let record = value.decode()?;
-            let result = self.image.replay(&record, &mut self.dirty);
+            let result = self.image.replay(&record, &mut self.dirty_keys);
             collect_fault(&mut self.faults, value, &record, result);
         }
         Ok((self.image, self.faults))
@@ -105,9 +105,9 @@ pub(super) fn collect_fault(
     }
 }
 
-type Encoded = Result<Vec<u8>, MetadataRecordError>;
+type EncodeResult = Result<Vec<u8>, MetadataRecordError>;
 
-fn encode<'a>(record: impl Into<MetadataRecord<'a>>, version: i16) -> Encoded {
+fn encode<'a>(record: impl Into<MetadataRecord<'a>>, version: i16) -> EncodeResult {
     record.into().to_bytes(version)
 }
 
@@ -126,11 +126,12 @@ impl ClusterImage {
         let level = self.metadata_version().unwrap_or(*METADATA_VERSIONS.end());
         let has_elr = level >= MV_ELR && self.feature(ELR_VERSION) > 0;
 
-        let first = self.metadata_version().map(|level| (METADATA_VERSION, level));
-        let others = self.features().filter(|&(name, _)| name != METADATA_VERSION);
-        let features = first.into_iter().chain(others).map(|(name, feature_level)| {
-            encode(FeatureLevelRecord { name: name.into(), feature_level }, 0)
-        });
+        let version_feature = self.metadata_version().map(|level| (METADATA_VERSION, level));
+        let other_features = self.features().filter(|&(name, _)| name != METADATA_VERSION);
+        let features =
+            version_feature.into_iter().chain(other_features).map(|(name, feature_level)| {
+                encode(FeatureLevelRecord { name: name.into(), feature_level }, 0)
+            });
         let brokers = self.broker_registrations().map(move |(id, it)| encode_broker(id, it, level));
         let controllers = self.controllers().map(|(id, it)| encode_controller(id, it));
         let topics = self.topics.iter().flat_map(move |(&topic_id, topic)| {
@@ -157,15 +158,21 @@ impl ClusterImage {
         });
         let is_quota =
             |record: &MetadataRecord<'_>| record.record_type() == RecordType::ClientQuota;
-        let rest = self.access_records().take_while(is_quota).chain(producer_ids);
-        let rest = rest.chain(self.access_records().skip_while(is_quota));
+        let access_and_producer_ids =
+            self.access_records().take_while(is_quota).chain(producer_ids);
+        let access_and_producer_ids =
+            access_and_producer_ids.chain(self.access_records().skip_while(is_quota));
 
         let nodes = brokers.chain(controllers);
-        features.chain(nodes).chain(topics).chain(configs).chain(rest.map(|it| encode(it, 0)))
+        features
+            .chain(nodes)
+            .chain(topics)
+            .chain(configs)
+            .chain(access_and_producer_ids.map(|it| encode(it, 0)))
     }
 }
 
-fn encode_broker(broker_id: i32, broker: &BrokerRegistration, level: i16) -> Encoded {
+fn encode_broker(broker_id: i32, broker: &BrokerRegistration, level: i16) -> EncodeResult {
     let (end_points, features) = (end_points(broker.listeners()), features(broker.features()));
     let record = RegisterBrokerRecord {
         broker_id,
@@ -196,7 +203,7 @@ fn encode_broker(broker_id: i32, broker: &BrokerRegistration, level: i16) -> Enc
     encode(record, version)
 }
 
-fn encode_controller(controller_id: i32, controller: &ControllerRegistration) -> Encoded {
+fn encode_controller(controller_id: i32, controller: &ControllerRegistration) -> EncodeResult {
     let (end_points, features) =
         (end_points(&controller.listeners), features(&controller.features));
     let record = RegisterControllerRecord {
@@ -215,7 +222,7 @@ fn encode_partition<'a>(
     partition: &'a PartitionRegistration,
     level: i16,
     has_elr: bool,
-) -> Encoded {
+) -> EncodeResult {
     let elr = |list: &'a [i32]| (has_elr && !list.is_empty()).then(|| list.into());
     let directories = if level >= MV_DIRECTORIES { partition.directories() } else { &[] };
     let record = PartitionRecord {

@@ -21,21 +21,21 @@ pub(super) struct DirtyKeys {
     topics: BTreeMap<TopicId, Option<BTreeSet<i32>>>,
     pub(super) brokers: BTreeSet<i32>,
     pub(super) configs: BTreeSet<(ConfigResourceType, Arc<str>)>,
-    pub(super) access: BTreeSet<access::Key>,
+    pub(super) access_keys: BTreeSet<access::AccessEntryKey>,
 }
 
 impl DirtyKeys {
     /// Marks everything in either image as dirty.
     pub(super) fn all(images: [&ClusterImage; 2]) -> Self {
-        let mut dirty = Self::default();
+        let mut dirty_keys = Self::default();
         for image in images {
-            dirty.topics.extend(image.topics.keys().map(|&id| (id, None)));
-            dirty.brokers.extend(image.brokers.keys());
+            dirty_keys.topics.extend(image.topics.keys().map(|&id| (id, None)));
+            dirty_keys.brokers.extend(image.brokers.keys());
             let configs = image.state.configs.iter();
-            dirty.configs.extend(configs.map(|(kind, name, _)| (kind, Arc::clone(name))));
-            dirty.access.extend(image.state.access.keys().cloned());
+            dirty_keys.configs.extend(configs.map(|(kind, name, _)| (kind, Arc::clone(name))));
+            dirty_keys.access_keys.extend(image.state.access_records.keys().cloned());
         }
-        dirty
+        dirty_keys
     }
 
     pub(super) fn add_topic(&mut self, id: TopicId) {
@@ -62,7 +62,7 @@ impl DirtyKeys {
         }
         self.brokers.extend(other.brokers);
         self.configs.extend(other.configs);
-        self.access.extend(other.access);
+        self.access_keys.extend(other.access_keys);
     }
 }
 
@@ -90,7 +90,7 @@ pub struct ImageUpdate {
     image: ClusterImage,
     position: LogPosition,
     has_faults: bool,
-    dirty: DirtyKeys,
+    dirty_keys: DirtyKeys,
 }
 
 /// A partition that differs between two images.
@@ -155,9 +155,9 @@ impl ImageUpdate {
         image: ClusterImage,
         position: LogPosition,
         has_faults: bool,
-        dirty: DirtyKeys,
+        dirty_keys: DirtyKeys,
     ) -> Self {
-        Self { previous, image, position, has_faults, dirty }
+        Self { previous, image, position, has_faults, dirty_keys }
     }
 
     /// Returns an update from an empty image to this update's image.
@@ -168,8 +168,8 @@ impl ImageUpdate {
     #[allow(clippy::wrong_self_convention, reason = "the update is from the empty image")]
     pub fn from_empty(&self) -> Self {
         let previous = ClusterImage::new();
-        let dirty = DirtyKeys::all([&previous, &self.image]);
-        Self { previous, image: self.image.clone(), dirty, ..*self }
+        let dirty_keys = DirtyKeys::all([&previous, &self.image]);
+        Self { previous, image: self.image.clone(), dirty_keys, ..*self }
     }
 
     /// The new image.
@@ -215,18 +215,18 @@ impl ImageUpdate {
             before.map(|topic| &topic.name) != after.map(|topic| &topic.name)
                 || diff_partitions(id, before, after, indexes).any(has_replica_change)
         };
-        let topics = self.dirty.topics.iter();
+        let topics = self.dirty_keys.topics.iter();
         let topics = topics.filter(|&(&id, indexes)| is_changed(id, indexes.as_ref()));
         let dirty_ids = DirtyIds {
             topics: topics.map(|(&id, _)| id).collect(),
-            brokers: self.dirty.brokers.clone(),
+            brokers: self.dirty_keys.brokers.clone(),
         };
         dirty_ids.difference(&self.previous, &self.image)
     }
 
     /// The partitions that differ in any way, sorted by topic id and index.
     pub fn partitions(&self) -> impl Iterator<Item = ChangedPartition<'_>> {
-        self.dirty.topics.iter().flat_map(|(&id, indexes)| {
+        self.dirty_keys.topics.iter().flat_map(|(&id, indexes)| {
             let (before, after) = (self.previous.topics.get(&id), self.image.topics.get(&id));
             // If the topic id now has another name, the id was reused for a different topic.
             let is_reused = before.zip(after).is_some_and(|(old, new)| old.name != new.name);
@@ -272,14 +272,14 @@ impl ImageUpdate {
 
     /// The brokers whose registration is new, changed or removed, sorted by id.
     pub fn brokers(&self) -> impl Iterator<Item = i32> {
-        let brokers = self.dirty.brokers.iter().copied();
+        let brokers = self.dirty_keys.brokers.iter().copied();
         brokers.filter(|&id| self.previous.broker(id) != self.image.broker(id))
     }
 
     /// The resources whose configs have changed, sorted by type and name.
     pub fn configs(&self) -> impl Iterator<Item = (ConfigResourceType, &str)> {
         let (before, after) = (&self.previous.state.configs, &self.image.state.configs);
-        let resources = self.dirty.configs.iter().map(|(kind, name)| (*kind, &**name));
+        let resources = self.dirty_keys.configs.iter().map(|(kind, name)| (*kind, &**name));
         resources.filter(|&(kind, name)| before.get(kind, name) != after.get(kind, name))
     }
 
@@ -291,9 +291,9 @@ impl ImageUpdate {
 
     /// The changes of [`ClusterImage::access_records`], as records that set or remove an entry.
     pub fn access_records(&self) -> impl Iterator<Item = MetadataRecord<'_>> {
-        self.dirty.access.iter().filter_map(|removal| {
-            let after = self.image.state.access.get(removal);
-            let is_changed = self.previous.state.access.get(removal) != after;
+        self.dirty_keys.access_keys.iter().filter_map(|removal| {
+            let after = self.image.state.access_records.get(removal);
+            let is_changed = self.previous.state.access_records.get(removal) != after;
             is_changed.then(|| access::decode(after.unwrap_or(removal)))?
         })
     }

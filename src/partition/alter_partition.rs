@@ -127,11 +127,11 @@ impl AlterPartitionQueue {
 }
 
 impl Partition {
-    /// Proposes an ISR of the leader and the followers for which `included` returns true. Does
+    /// Proposes an ISR of the leader and the followers for which `is_included` returns true. Does
     /// nothing while an earlier proposal is pending: the next fetch or lag check retries.
     pub(super) fn propose_isr(
         &mut self,
-        included: impl Fn(&RemoteReplica) -> bool,
+        is_included: impl Fn(&RemoteReplica) -> bool,
         cx: &mut Context,
     ) {
         let Role::Leader(leader) = &mut self.role else { return };
@@ -142,7 +142,7 @@ impl Partition {
 
         let mut isr = Vec::with_capacity(1 + leader.followers.len());
         isr.push(IsrMember { broker_id: cx.broker_id, broker_epoch: cx.broker_epoch });
-        for follower in leader.followers.iter_mut().filter(|follower| included(follower)) {
+        for follower in leader.followers.iter_mut().filter(|follower| is_included(follower)) {
             follower.is_joining_isr = !follower.is_in_isr;
             isr.push(IsrMember { broker_id: follower.id, broker_epoch: follower.broker_epoch });
         }

@@ -155,7 +155,7 @@ pub fn decode_partition_metadata(content: &str) -> Result<TopicId, CheckpointErr
 fn decode_entries<'a, const N: usize>(
     content: &'a str,
     expected: &'static str,
-    mut entry: impl FnMut([&'a str; N]) -> Option<()>,
+    mut decode_entry: impl FnMut([&'a str; N]) -> Option<()>,
 ) -> Result<(), CheckpointError> {
     let mut lines = lines(content);
     let Some(version) = lines.next() else { return Ok(()) };
@@ -167,7 +167,7 @@ fn decode_entries<'a, const N: usize>(
     let declared: i32 = count.parse().map_err(|_| malformed(2, "a count"))?;
     let mut found = 0;
     for line in lines {
-        fields(line).and_then(&mut entry).ok_or_else(|| malformed(found + 3, expected))?;
+        fields(line).and_then(&mut decode_entry).ok_or_else(|| malformed(found + 3, expected))?;
         found += 1;
     }
     if usize::try_from(declared) != Ok(found) {

@@ -20,8 +20,8 @@ pub(super) struct LagCheck {
     /// `None` while no partition is watched.
     deadline: Option<Monotonic>,
     /// A partition stays in the list until the next check, so that fetches never have to remove it.
-    watched: Vec<PartitionKey>,
-    /// An empty list that is swapped with `watched` at each check, to reuse its allocation.
+    watched_partitions: Vec<PartitionKey>,
+    /// An empty list, swapped with `watched_partitions` at each check to reuse its allocation.
     spare_buffer: Vec<PartitionKey>,
 }
 
@@ -32,13 +32,13 @@ impl LagCheck {
             start_time,
             interval_ms,
             deadline: None,
-            watched: Vec::new(),
+            watched_partitions: Vec::new(),
             spare_buffer: Vec::new(),
         }
     }
 
     pub(super) fn watch(&mut self, key: PartitionKey, now: Monotonic) {
-        self.watched.push(key);
+        self.watched_partitions.push(key);
         self.deadline.get_or_insert_with(|| {
             let elapsed = now.millis_since(self.start_time);
             let previous = self.start_time.saturating_add(elapsed - elapsed % self.interval_ms);
@@ -50,8 +50,8 @@ impl LagCheck {
         self.deadline
     }
 
-    pub(super) fn watched(&self) -> &[PartitionKey] {
-        &self.watched
+    pub(super) fn watched_partitions(&self) -> &[PartitionKey] {
+        &self.watched_partitions
     }
 }
 
@@ -59,9 +59,10 @@ impl ReplicaManager {
     pub(super) fn run_lag_check(&mut self, now: Monotonic) {
         let check = &mut self.cx.lag_check;
         check.deadline = None;
-        let mut watched = mem::replace(&mut check.watched, mem::take(&mut check.spare_buffer));
+        let mut watched_partitions =
+            mem::replace(&mut check.watched_partitions, mem::take(&mut check.spare_buffer));
         let max_lag_ms = self.cx.config.replica_lag_time_max_ms;
-        for key in watched.drain(..) {
+        for key in watched_partitions.drain(..) {
             let Some(partition) = self.partitions.get_mut(key) else { continue };
             partition.is_in_lag_check = false;
             let end_offset = partition.log.end_offset();
@@ -72,6 +73,6 @@ impl ReplicaManager {
             }
             partition.update_watermarks(&mut self.cx, now);
         }
-        self.cx.lag_check.spare_buffer = watched;
+        self.cx.lag_check.spare_buffer = watched_partitions;
     }
 }

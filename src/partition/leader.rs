@@ -2,7 +2,7 @@
 
 use super::brokers::Brokers;
 use super::manager::{Context, ReplicaManager};
-use super::purgatory::{DelayedKind, DelayedOperation, WaitList};
+use super::purgatory::{DelayedOperation, DelayedOperationKind, WaitList};
 use super::replica::RemoteReplica;
 use super::state::{Partition, Role};
 use crate::error_code::ErrorCode;
@@ -16,8 +16,8 @@ pub(super) struct LeaderState {
     /// The other replicas, by ascending id.
     pub(super) followers: Box<[RemoteReplica]>,
     pub(super) has_pending_isr_change: bool,
-    produces: WaitList,
-    deletes: WaitList,
+    delayed_produces: WaitList,
+    delayed_deletes: WaitList,
 }
 
 impl LeaderState {
@@ -26,8 +26,8 @@ impl LeaderState {
             epoch_start_offset: 0,
             followers: Box::default(),
             has_pending_isr_change: false,
-            produces: WaitList::EMPTY,
-            deletes: WaitList::EMPTY,
+            delayed_produces: WaitList::EMPTY,
+            delayed_deletes: WaitList::EMPTY,
         }
     }
 
@@ -44,7 +44,7 @@ impl LeaderState {
     /// Deviation: Kafka lets a `DeleteRecords` request time out when the leader is deposed or the
     /// topic is deleted.
     pub(super) fn fail_delayed_operations(&mut self, error: ErrorCode, cx: &mut Context) {
-        for list in [&mut self.produces, &mut self.deletes] {
+        for list in [&mut self.delayed_produces, &mut self.delayed_deletes] {
             while let Some(operation) = cx.purgatory.pop_satisfied(list, i64::MAX) {
                 cx.effects.push(operation.complete(error, -1));
             }
@@ -87,10 +87,10 @@ impl LeaderState {
         followers.map(RemoteReplica::log_end_offset).fold(log_end_offset, i64::min)
     }
 
-    fn wait_list(&mut self, kind: DelayedKind) -> &mut WaitList {
+    fn wait_list(&mut self, kind: DelayedOperationKind) -> &mut WaitList {
         match kind {
-            DelayedKind::Produce { .. } => &mut self.produces,
-            DelayedKind::DeleteRecords { .. } => &mut self.deletes,
+            DelayedOperationKind::Produce { .. } => &mut self.delayed_produces,
+            DelayedOperationKind::DeleteRecords { .. } => &mut self.delayed_deletes,
         }
     }
 }
@@ -106,19 +106,19 @@ impl Partition {
         let Some(leader) = self.leader() else { return };
         let (start_offset, end_offset) = (self.log.start_offset(), self.log.end_offset());
         let can_commit = !leader.is_under_min_isr(self.min_insync_replicas);
-        let replicated = leader.replicated_offset(end_offset, cx, now);
-        if can_commit && replicated > self.log.high_watermark() {
+        let replicated_offset = leader.replicated_offset(end_offset, cx, now);
+        if can_commit && replicated_offset > self.log.high_watermark() {
             self.track_changes(&mut cx.effects, |log, changes| {
-                log.set_high_watermark(replicated, changes);
+                log.set_high_watermark(replicated_offset, changes);
             });
         }
 
         let Role::Leader(leader) = &mut self.role else { return };
         let high_watermark = self.log.high_watermark();
-        cx.complete_satisfied(&mut leader.produces, high_watermark);
-        if !leader.deletes.is_empty() {
+        cx.complete_satisfied(&mut leader.delayed_produces, high_watermark);
+        if !leader.delayed_deletes.is_empty() {
             let low_watermark = leader.low_watermark(start_offset, &cx.brokers);
-            cx.complete_satisfied(&mut leader.deletes, low_watermark);
+            cx.complete_satisfied(&mut leader.delayed_deletes, low_watermark);
         }
 
         // The lag check watches the partition only if elapsed time or a change of a broker's state
@@ -127,7 +127,7 @@ impl Partition {
         if !self.is_in_lag_check
             && (can_commit && high_watermark < end_offset
                 || leader.followers.iter().any(is_behind)
-                || !leader.deletes.is_empty())
+                || !leader.delayed_deletes.is_empty())
         {
             self.is_in_lag_check = true;
             cx.lag_check.watch(self.key, now);

@@ -134,8 +134,8 @@ impl ReplicaManager {
     pub fn update_broker(&mut self, id: i32, state: Option<BrokerState<'_>>, now: Monotonic) {
         let index = self.cx.brokers.intern(id);
         self.cx.brokers.get_mut(index).update(state);
-        for position in 0..self.cx.lag_check.watched().len() {
-            let key = self.cx.lag_check.watched().get(position);
+        for position in 0..self.cx.lag_check.watched_partitions().len() {
+            let key = self.cx.lag_check.watched_partitions().get(position);
             if let Some(partition) = key.and_then(|key| self.partitions.get_mut(*key))
                 && partition.leader().is_some_and(|leader| leader.follower_index(id).is_some())
             {
@@ -274,7 +274,7 @@ impl ReplicaManager {
     pub fn stats(&self) -> ReplicationStats {
         ReplicationStats {
             partitions: self.partitions.len(),
-            watched_partitions: self.cx.lag_check.watched().len(),
+            watched_partitions: self.cx.lag_check.watched_partitions().len(),
             delayed_operations: self.cx.purgatory.len(),
             ..self.cx.stats
         }

@@ -15,11 +15,11 @@ pub(super) struct DelayedOperation {
     pub(super) request: RequestId,
     pub(super) key: PartitionKey,
     pub(super) required_offset: i64,
-    pub(super) kind: DelayedKind,
+    pub(super) kind: DelayedOperationKind,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) enum DelayedKind {
+pub(super) enum DelayedOperationKind {
     /// Waits for the high watermark.
     Produce { base_offset: i64 },
     /// Waits for the low watermark.
@@ -32,10 +32,10 @@ impl DelayedOperation {
     pub(super) fn complete(self, error: ErrorCode, watermark: i64) -> QueuedEffect {
         let Self { request, key, kind, .. } = self;
         match kind {
-            DelayedKind::Produce { base_offset } => {
+            DelayedOperationKind::Produce { base_offset } => {
                 QueuedEffect::Produce { request, key, error, base_offset }
             }
-            DelayedKind::DeleteRecords { initial_low_watermark } => {
+            DelayedOperationKind::DeleteRecords { initial_low_watermark } => {
                 let is_expired = error == ErrorCode::RequestTimedOut;
                 let low_watermark = if is_expired { initial_low_watermark } else { watermark };
                 QueuedEffect::DeleteRecords { request, key, error, low_watermark }

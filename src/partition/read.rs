@@ -302,9 +302,9 @@ impl Partition {
         follower.record_fetch(fetch, broker, self.log.end_offset(), now);
 
         // The previous leader may have committed anything below the epoch's start (KAFKA-7128).
-        let maybe_committed = self.log.high_watermark().max(leader.epoch_start_offset);
+        let possibly_committed_end = self.log.high_watermark().max(leader.epoch_start_offset);
         if !follower.is_in_isr
-            && fetch.fetch_offset >= maybe_committed
+            && fetch.fetch_offset >= possibly_committed_end
             && follower.is_isr_eligible(broker)
         {
             self.propose_isr(|it| it.is_in_isr || it.id == fetch.replica_id, cx);

@@ -93,9 +93,11 @@ impl Registration<'_> {
         if let Some(id) = self.leader_id.filter(|id| !isr.contains(id)) {
             return Err(RegistrationError::LeaderNotInIsr(id));
         }
-        let conflicts = self.leader_epoch < partition.leader_epoch
+        let has_epoch_conflict = self.leader_epoch < partition.leader_epoch
             || self.leader_epoch == partition.leader_epoch && self.leader_id != partition.leader_id;
-        if self.leader_epoch < 0 || conflicts && self.partition_epoch >= partition.partition_epoch {
+        if self.leader_epoch < 0
+            || has_epoch_conflict && self.partition_epoch >= partition.partition_epoch
+        {
             return Err(RegistrationError::InvalidLeaderEpoch(self.leader_epoch));
         }
         Ok(Assignment { replicas, isr })

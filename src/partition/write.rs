@@ -2,7 +2,7 @@
 
 use super::error::{LogWriteError, PartitionError};
 use super::manager::{Context, ReplicaManager};
-use super::purgatory::{DelayedKind, DelayedOperation};
+use super::purgatory::{DelayedOperation, DelayedOperationKind};
 use super::state::{Partition, PartitionKey, Role};
 use crate::request_id::RequestId;
 use crate::time::Monotonic;
@@ -198,7 +198,7 @@ impl ReplicaManager {
             log.advance_start(offset, changes)
         })?;
 
-        let kind = DelayedKind::DeleteRecords { initial_low_watermark };
+        let kind = DelayedOperationKind::DeleteRecords { initial_low_watermark };
         let operation = DelayedOperation { request, key, required_offset: offset, kind };
         let timeout_ms = if self.cx.is_purgatory_full() { 0 } else { timeout_ms };
         self.delay_operation(operation, timeout_ms, now);
@@ -229,7 +229,7 @@ impl ReplicaManager {
     fn finish_append(&mut self, append: PendingAppend, offsets: Range<i64>, now: Monotonic) {
         let PendingAppend { key, acks, .. } = append;
         if let Acks::All { request, timeout_ms } = acks {
-            let kind = DelayedKind::Produce { base_offset: offsets.start };
+            let kind = DelayedOperationKind::Produce { base_offset: offsets.start };
             let operation = DelayedOperation { request, key, required_offset: offsets.end, kind };
             self.delay_operation(operation, timeout_ms, now);
         } else if let Some(partition) = self.partitions.get_mut(key) {

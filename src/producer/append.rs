@@ -31,7 +31,7 @@ pub struct Append {
     pub(super) revision: u64,
     /// The offset after the last batch; below 0 without batches.
     pub(super) end_offset: i64,
-    pub(super) staged: Staged,
+    pub(super) staged: StagedChanges,
 }
 
 impl Append {
@@ -43,7 +43,7 @@ impl Append {
             transaction_version: None,
             revision,
             end_offset: -1,
-            staged: Staged::Nothing,
+            staged: StagedChanges::Nothing,
         }
     }
 
@@ -73,8 +73,8 @@ impl Append {
     /// The staged copies of the changed producers, if there is more than one batch.
     pub(super) fn buffer(&self) -> Option<&StagingBuffer> {
         match &self.staged {
-            Staged::Many(buffer) => Some(buffer),
-            Staged::Nothing | Staged::One(_) => None,
+            StagedChanges::Many(buffer) => Some(buffer),
+            StagedChanges::Nothing | StagedChanges::One(_) => None,
         }
     }
 }
@@ -113,7 +113,7 @@ impl<'a> HeldAppend<'a> {
     /// # Errors
     /// [`ProducerAppendError`].
     pub fn push(&mut self, batch: &ProducerBatch) -> Result<ProducerVerdict, ProducerAppendError> {
-        if matches!(self.append.staged, Staged::One(_)) {
+        if matches!(self.append.staged, StagedChanges::One(_)) {
             let buffer = self.states.spare_buffer.take().unwrap_or_default();
             self.states.move_to_buffer(&mut self.append, buffer);
         }
@@ -134,7 +134,7 @@ impl<'a> HeldAppend<'a> {
 
 /// An append's pending changes to the producer state.
 #[derive(Debug)]
-pub(super) enum Staged {
+pub(super) enum StagedChanges {
     Nothing,
     /// One batch, the usual case, is applied in place.
     One(PackedBatch),
@@ -158,14 +158,14 @@ pub(super) struct PackedBatch {
     /// The slot of the producer, or [`NO_SLOT`].
     slot: u32,
     epoch: i16,
-    kind: Kind,
+    kind: BatchKind,
     position: Option<Position>,
     /// The guard of the verification that this batch completes.
     pub(super) verification_guard: Option<Guard>,
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Kind {
+enum BatchKind {
     NonTransactional,
     Transactional,
     Marker(MarkerKind),
@@ -184,15 +184,17 @@ impl PackedBatch {
     ) -> Self {
         let (kind, sequence_or_epoch, timestamp) = match batch.content {
             Content::Data { base_sequence, max_timestamp, is_transactional: false } => {
-                (Kind::NonTransactional, base_sequence, max_timestamp)
+                (BatchKind::NonTransactional, base_sequence, max_timestamp)
             }
             Content::Data { base_sequence, max_timestamp, is_transactional: true } => {
-                (Kind::Transactional, base_sequence, max_timestamp)
+                (BatchKind::Transactional, base_sequence, max_timestamp)
             }
             Content::Marker(EndMarker { kind, coordinator_epoch, timestamp }) => {
-                (Kind::Marker(kind), coordinator_epoch, timestamp)
+                (BatchKind::Marker(kind), coordinator_epoch, timestamp)
             }
-            Content::EmptiedMarker { max_timestamp } => (Kind::EmptiedMarker, 0, max_timestamp),
+            Content::EmptiedMarker { max_timestamp } => {
+                (BatchKind::EmptiedMarker, 0, max_timestamp)
+            }
         };
         Self {
             producer_id: batch.producer_id,
@@ -203,7 +205,7 @@ impl PackedBatch {
             slot: slot.unwrap_or(NO_SLOT),
             epoch: batch.producer_epoch,
             kind,
-            position: if matches!(kind, Kind::Transactional) { batch.position } else { None },
+            position: if matches!(kind, BatchKind::Transactional) { batch.position } else { None },
             verification_guard,
         }
     }
@@ -229,14 +231,14 @@ impl PackedBatch {
             base_offset: self.base_offset,
             last_offset: self.last_offset,
             content: match self.kind {
-                Kind::NonTransactional => data(false),
-                Kind::Transactional => data(true),
-                Kind::Marker(kind) => Content::Marker(EndMarker {
+                BatchKind::NonTransactional => data(false),
+                BatchKind::Transactional => data(true),
+                BatchKind::Marker(kind) => Content::Marker(EndMarker {
                     kind,
                     coordinator_epoch: sequence_or_epoch,
                     timestamp,
                 }),
-                Kind::EmptiedMarker => Content::EmptiedMarker { max_timestamp: timestamp },
+                BatchKind::EmptiedMarker => Content::EmptiedMarker { max_timestamp: timestamp },
             },
             position: self.position,
         }
@@ -252,9 +254,9 @@ pub(super) struct StagingBuffer {
     /// The number of new producers in `producers`.
     pub(super) new_producers: usize,
     /// The change in the number of existing producers that have an open transaction.
-    pub(super) open_delta: isize,
-    pub(super) started: Vec<OngoingTransaction>,
-    pub(super) completed: Vec<CompletedTransaction>,
+    pub(super) open_transactions_delta: isize,
+    pub(super) started_transactions: Vec<OngoingTransaction>,
+    pub(super) completed_transactions: Vec<CompletedTransaction>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -299,12 +301,12 @@ impl StagingBuffer {
         match producer.entry.apply(&batch) {
             TransactionChange::Unchanged => {}
             TransactionChange::Started => {
-                self.open_delta += is_known;
-                self.started.push(OngoingTransaction::started(&batch));
+                self.open_transactions_delta += is_known;
+                self.started_transactions.push(OngoingTransaction::from_first_batch(&batch));
             }
             TransactionChange::Completed(completed) => {
-                self.open_delta -= is_known;
-                self.completed.push(completed);
+                self.open_transactions_delta -= is_known;
+                self.completed_transactions.push(completed);
             }
         }
     }
@@ -315,10 +317,10 @@ impl StagingBuffer {
         self.producers.shrink_to(RETAINED_CAPACITY);
         self.by_id.clear();
         self.by_id.shrink_to(RETAINED_CAPACITY);
-        (self.new_producers, self.open_delta) = (0, 0);
-        self.started.clear();
-        self.started.shrink_to(RETAINED_CAPACITY);
-        self.completed.clear();
-        self.completed.shrink_to(RETAINED_CAPACITY);
+        (self.new_producers, self.open_transactions_delta) = (0, 0);
+        self.started_transactions.clear();
+        self.started_transactions.shrink_to(RETAINED_CAPACITY);
+        self.completed_transactions.clear();
+        self.completed_transactions.shrink_to(RETAINED_CAPACITY);
     }
 }

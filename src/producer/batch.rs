@@ -194,11 +194,11 @@ pub const fn compare(one: i32, other: i32) -> Ordering {
     if is_before { Ordering::Less } else { Ordering::Greater }
 }
 
-const KEY: &str = "control record key";
-const VALUE: &str = "end transaction marker";
+const KEY_FIELD: &str = "control record key";
+const VALUE_FIELD: &str = "end transaction marker";
 
-const ABORT: i16 = 0;
-const COMMIT: i16 = 1;
+const CONTROL_TYPE_ABORT: i16 = 0;
+const CONTROL_TYPE_COMMIT: i16 = 1;
 
 impl RecordBatch<'_> {
     /// Converts the batch to the input of [`ProducerStates::push`](super::ProducerStates::push),
@@ -263,19 +263,19 @@ impl RecordBatch<'_> {
 /// Key: version 0, type. Value: version 0, coordinator epoch. Later versions append fields, which
 /// are not read.
 fn end_marker(record: &Record<'_>) -> Result<EndMarker, RecordBatchError> {
-    let mut key = versioned(record.key, KEY)?;
-    let kind = match key.int16(KEY)? {
-        ABORT => MarkerKind::Abort,
-        COMMIT => MarkerKind::Commit,
+    let mut key = reader_after_version(record.key, KEY_FIELD)?;
+    let kind = match key.int16(KEY_FIELD)? {
+        CONTROL_TYPE_ABORT => MarkerKind::Abort,
+        CONTROL_TYPE_COMMIT => MarkerKind::Commit,
         control_type => return Err(RecordBatchError::ControlType { control_type }),
     };
-    let mut value = versioned(record.value, VALUE)?;
-    let coordinator_epoch = value.int32(VALUE)?;
+    let mut value = reader_after_version(record.value, VALUE_FIELD)?;
+    let coordinator_epoch = value.int32(VALUE_FIELD)?;
     Ok(EndMarker { kind, coordinator_epoch, timestamp: record.timestamp })
 }
 
 /// Checks the version prefix, and returns a reader of the fields after it.
-fn versioned<'a>(
+fn reader_after_version<'a>(
     bytes: Option<&'a [u8]>,
     field: &'static str,
 ) -> Result<Reader<'a>, RecordBatchError> {
@@ -289,7 +289,7 @@ fn versioned<'a>(
 
 /// The size of a marker's record: its length, attributes, timestamp and offset deltas, a
 /// length-prefixed key of 4 bytes and value of 6 bytes, and no headers.
-const MARKER_RECORD: usize = 17;
+const MARKER_RECORD_SIZE: usize = 17;
 
 /// Encodes the control batch that ends a transaction of this producer. The bytes are the same as
 /// Kafka would append to a log at this offset.
@@ -314,7 +314,7 @@ pub fn encode_marker(
     producer_id: i64,
     producer_epoch: i16,
     marker: EndMarker,
-) -> [u8; BATCH_HEADER_SIZE + MARKER_RECORD] {
+) -> [u8; BATCH_HEADER_SIZE + MARKER_RECORD_SIZE] {
     let header = BatchHeader {
         base_offset,
         partition_leader_epoch,
@@ -326,8 +326,8 @@ pub fn encode_marker(
         ..BatchHeader::new(marker.timestamp)
     };
     let control_type = match marker.kind {
-        MarkerKind::Abort => ABORT,
-        MarkerKind::Commit => COMMIT,
+        MarkerKind::Abort => CONTROL_TYPE_ABORT,
+        MarkerKind::Commit => CONTROL_TYPE_COMMIT,
     };
     // A length of 0 to 63 as a varint.
     let varint = |length: u8| [length << 1];

@@ -78,7 +78,7 @@ impl ProducerConfig {
     /// # Errors
     /// [`ProducerConfigError::OutOfRange`].
     pub fn with_expiration_ms(mut self, expiration_ms: i32) -> Result<Self, ProducerConfigError> {
-        self.expiration_ms = not_negative("expiration_ms", expiration_ms)?.into();
+        self.expiration_ms = check_non_negative("expiration_ms", expiration_ms)?.into();
         Ok(self)
     }
 
@@ -99,7 +99,8 @@ impl ProducerConfig {
         mut self,
         timeout_ms: i32,
     ) -> Result<Self, ProducerConfigError> {
-        self.transaction_timeout_max_ms = not_negative("transaction_timeout_max_ms", timeout_ms)?;
+        self.transaction_timeout_max_ms =
+            check_non_negative("transaction_timeout_max_ms", timeout_ms)?;
         Ok(self)
     }
 
@@ -183,7 +184,7 @@ impl ProducerConfig {
     }
 }
 
-fn not_negative(name: &'static str, value: i32) -> Result<i32, ProducerConfigError> {
+fn check_non_negative(name: &'static str, value: i32) -> Result<i32, ProducerConfigError> {
     if value >= 0 {
         return Ok(value);
     }

@@ -223,8 +223,8 @@ pub enum ProducerEntryError {
 impl From<Malformed> for ProducerEntryError {
     fn from(malformed: Malformed) -> Self {
         let (Malformed::Truncated { field, .. }
-        | Malformed::Overlong { field }
-        | Malformed::Length { field, .. }
+        | Malformed::VarintTooLong { field }
+        | Malformed::InvalidLength { field, .. }
         | Malformed::NotUtf8 { field }) = malformed;
         Self::Truncated { field }
     }
@@ -253,13 +253,13 @@ impl ProducerEntry {
         let mut previous = self.delta_base();
         for batch in self.window.iter() {
             // Each field is delta-encoded against its expected value, which usually takes one byte.
-            let expected = previous.next(batch.offset_delta);
+            let expected = previous.expected_next(batch.offset_delta);
             put_varlong(batch.offset_delta.into(), &mut out);
             put_varlong(batch.last_offset.wrapping_sub(expected.last_offset), &mut out);
-            let sequences = i64::from(batch.last_sequence) - i64::from(expected.last_sequence);
-            put_varlong(sequences, &mut out);
-            let times = (batch.timestamp.as_millis(), expected.timestamp.as_millis());
-            put_varlong(times.0.wrapping_sub(times.1), &mut out);
+            let sequence_delta = i64::from(batch.last_sequence) - i64::from(expected.last_sequence);
+            put_varlong(sequence_delta, &mut out);
+            let timestamps_ms = (batch.timestamp.as_millis(), expected.timestamp.as_millis());
+            put_varlong(timestamps_ms.0.wrapping_sub(timestamps_ms.1), &mut out);
             previous = batch;
         }
         out
@@ -293,16 +293,17 @@ impl ProducerEntry {
         let mut previous = entry.delta_base();
         for _ in 0..batches {
             let offset_delta = checked_field(reader.varlong("offset delta")?, "offset delta", 0)?;
-            let expected = previous.next(offset_delta);
+            let expected = previous.expected_next(offset_delta);
             let last_offset = expected.last_offset.wrapping_add(reader.varlong("last offset")?);
             let last_sequence =
                 i64::from(expected.last_sequence).saturating_add(reader.varlong("last sequence")?);
-            let times = (expected.timestamp.as_millis(), reader.varlong("batch timestamp")?);
+            let timestamps_ms =
+                (expected.timestamp.as_millis(), reader.varlong("batch timestamp")?);
             previous = CachedBatch {
                 last_sequence: checked_field(last_sequence, "last sequence", -1)?,
                 last_offset: checked_field(last_offset, "last offset", i64::from(offset_delta))?,
                 offset_delta,
-                timestamp: Timestamp::from_millis(times.0.wrapping_add(times.1)),
+                timestamp: Timestamp::from_millis(timestamps_ms.0.wrapping_add(timestamps_ms.1)),
             };
             entry.window.push(previous);
         }
@@ -367,7 +368,7 @@ impl CachedBatch {
     }
 
     /// The batch with this offset delta that would directly follow this batch.
-    const fn next(&self, offset_delta: i32) -> Self {
+    const fn expected_next(&self, offset_delta: i32) -> Self {
         Self {
             last_sequence: increment(increment(self.last_sequence, 1), offset_delta),
             last_offset: self.last_offset.wrapping_add(offset_delta as i64 + 1),
@@ -473,7 +474,7 @@ impl BatchWindow {
 
     /// The batch that was appended last.
     pub fn newest(&self) -> Option<CachedBatch> {
-        if self.is_empty() { None } else { self.at(self.position(0)) }
+        if self.is_empty() { None } else { self.batch_at(self.position(0)) }
     }
 
     /// The oldest batch.
@@ -483,7 +484,7 @@ impl BatchWindow {
 
     /// The batches, oldest first.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = CachedBatch> + '_ {
-        (0..self.len()).rev().filter_map(|age| self.at(self.position(age)))
+        (0..self.len()).rev().filter_map(|age| self.batch_at(self.position(age)))
     }
 
     /// Appends a batch. If the window is full, the oldest batch is dropped.
@@ -512,7 +513,7 @@ impl BatchWindow {
     }
 
     /// The batch at that position of the ring.
-    fn at(&self, position: usize) -> Option<CachedBatch> {
+    fn batch_at(&self, position: usize) -> Option<CachedBatch> {
         let end = self.ends.get(position)?;
         Some(CachedBatch {
             last_sequence: *self.last_sequences.get(position)?,

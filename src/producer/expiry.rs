@@ -67,26 +67,26 @@ impl ProducerStates {
         Some(cutoff.min(NEVER_EXPIRES - 1))
     }
 
-    /// The number of producers over the limit after `new` producers are added.
+    /// The number of producers over the limit after `new_producers` are added.
     #[inline]
-    pub(super) fn excess(&self, new: usize) -> usize {
-        (self.table.len() + new).saturating_sub(self.config.producers_max as usize)
+    pub(super) fn excess_producers(&self, new_producers: usize) -> usize {
+        (self.table.len() + new_producers).saturating_sub(self.config.producers_max as usize)
     }
 
-    /// Evicts producers so that `new` more fit within the limit. A producer with an open
+    /// Evicts producers so that `new_producers` fit within the limit. A producer with an open
     /// transaction is never evicted. Amortised O(log n) per producer, however many transactions are
     /// open.
-    pub(super) fn evict_for(&mut self, new: usize) {
-        let excess = self.excess(new);
+    pub(super) fn evict_for(&mut self, new_producers: usize) {
+        let excess = self.excess_producers(new_producers);
         if excess == 0 {
             return;
         }
         let max = self.config.producers_max as usize;
         let Self { table, eviction_heap, .. } = self;
-        let eviction_heap = eviction_heap.get_or_insert_with(|| EvictionHeap::of(table));
+        let eviction_heap = eviction_heap.get_or_insert_with(|| EvictionHeap::from_table(table));
         let mut count = 0;
         while count < excess.max(max / EVICTION_DIVISOR)
-            && let Some(slot) = eviction_heap.next(table)
+            && let Some(slot) = eviction_heap.pop_oldest(table)
         {
             if self.config.reports_removed_ids {
                 self.removed_ids.extend(table.id(slot));
@@ -130,7 +130,7 @@ impl EvictionHeap {
     const MIN_ENTRIES: usize = 64;
 
     /// Builds the heap of all producers that can expire. O(n).
-    pub(super) fn of(table: &ProducerTable) -> Self {
+    pub(super) fn from_table(table: &ProducerTable) -> Self {
         let can_expire = |&(_, timestamp): &(i64, i64)| timestamp < NEVER_EXPIRES;
         let entries = { table.timestamps() }
             .filter(can_expire)
@@ -142,15 +142,15 @@ impl EvictionHeap {
     pub(super) fn push(&mut self, producer_id: i64, timestamp: i64, table: &ProducerTable) {
         self.entries.push(Reverse((timestamp, producer_id)));
         if self.entries.len() > 2 * table.len() + Self::MIN_ENTRIES {
-            *self = Self::of(table);
+            *self = Self::from_table(table);
         }
     }
 
     /// Pops the producer that would expire first, and returns its slot. The lowest id breaks ties.
     /// The caller removes the producer. Amortised O(log n).
-    pub(super) fn next(&mut self, table: &ProducerTable) -> Option<u32> {
+    pub(super) fn pop_oldest(&mut self, table: &ProducerTable) -> Option<u32> {
         // If many entries are outdated, rebuilding the heap is cheaper than correcting them.
-        let mut corrections = table.len() / 16 + Self::MIN_ENTRIES;
+        let mut corrections_left = table.len() / 16 + Self::MIN_ENTRIES;
         loop {
             let Reverse((heap_timestamp, id)) = *self.entries.peek()?;
             let slot = table.find(id);
@@ -170,9 +170,9 @@ impl EvictionHeap {
                     // again.
                 }
             }
-            corrections = corrections.saturating_sub(1);
-            if corrections == 0 {
-                *self = Self::of(table);
+            corrections_left = corrections_left.saturating_sub(1);
+            if corrections_left == 0 {
+                *self = Self::from_table(table);
             }
         }
     }

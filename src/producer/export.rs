@@ -119,12 +119,12 @@ impl ProducerStates {
 
     /// Exports the exact state. O(n) if the producers were added in id order, else O(n log n).
     pub fn export(&self) -> ExportedProducers {
-        let by_append = self.config.expiry_time == ExpiryTime::Append;
-        let slots = self.table.sorted().into_iter();
+        let uses_append_time = self.config.expiry_time == ExpiryTime::Append;
+        let slots = self.table.sorted_slots().into_iter();
         let producers = slots.filter_map(|slot| {
             let (producer_id, entry) = (self.table.id(slot)?, *self.table.entry(slot)?);
             let is_open = entry.current_transaction().is_some();
-            let timestamp = self.table.timestamp(slot).filter(|_| by_append && !is_open);
+            let timestamp = self.table.timestamp(slot).filter(|_| uses_append_time && !is_open);
             let heard_of = timestamp.map_or_else(|| entry.last_timestamp(), Timestamp::from_millis);
             Some(ProducerRow { producer_id, entry, heard_of })
         });
@@ -223,40 +223,44 @@ impl ExportedProducers {
     }
 
     fn check_transactions(&self) -> Result<(), ProducerStateError> {
-        let mut owners =
+        let mut producer_by_first_offset =
             HashMap::with_capacity_and_hasher(self.ongoing.len(), FixedState::default());
         for &OngoingTransaction { first_offset, producer_id, .. } in &self.ongoing {
-            if first_offset < 0 || owners.insert(first_offset, producer_id).is_some() {
+            if first_offset < 0
+                || producer_by_first_offset.insert(first_offset, producer_id).is_some()
+            {
                 return Err(ProducerStateError::Transaction { producer_id, first_offset });
             }
         }
-        let mut accounted = new_set(self.ongoing.len());
-        let mut account = |producer_id: i64, first_offset: i64| {
-            let is_owner = owners.get(&first_offset) == Some(&producer_id);
-            if is_owner && accounted.insert(first_offset) {
+        let mut matched_offsets = new_set(self.ongoing.len());
+        let mut match_ongoing = |producer_id: i64, first_offset: i64| {
+            let is_owner = producer_by_first_offset.get(&first_offset) == Some(&producer_id);
+            if is_owner && matched_offsets.insert(first_offset) {
                 return Ok(());
             }
             Err(ProducerStateError::Transaction { producer_id, first_offset })
         };
         for producer in &self.producers {
             if let Some(first_offset) = producer.entry.current_transaction() {
-                account(producer.producer_id, first_offset)?;
+                match_ongoing(producer.producer_id, first_offset)?;
             }
         }
         for ended in &self.unconfirmed {
             let &CompletedTransaction { producer_id, first_offset, last_offset, .. } = ended;
-            account(producer_id, first_offset)?;
+            match_ongoing(producer_id, first_offset)?;
             check_offset_range(producer_id, first_offset, last_offset)?;
         }
-        let orphan = { self.ongoing.iter() }.find(|it| !accounted.contains(&it.first_offset));
+        let orphan = { self.ongoing.iter() }.find(|it| !matched_offsets.contains(&it.first_offset));
         if let Some(&OngoingTransaction { first_offset, producer_id, .. }) = orphan {
             return Err(ProducerStateError::Transaction { producer_id, first_offset });
         }
-        let mut starts = new_set(self.unreplicated.len());
+        let mut first_offsets = new_set(self.unreplicated.len());
         for it in &self.unreplicated {
             let &UnreplicatedTransaction { first_offset, producer_id, last_offset, .. } = it;
             check_offset_range(producer_id, first_offset, last_offset)?;
-            if owners.contains_key(&first_offset) || !starts.insert(first_offset) {
+            if producer_by_first_offset.contains_key(&first_offset)
+                || !first_offsets.insert(first_offset)
+            {
                 return Err(ProducerStateError::Transaction { producer_id, first_offset });
             }
         }

@@ -1,5 +1,5 @@
-//! The storage of the producer table, laid out to minimize cache misses per append: an [`Index`]
-//! from hashes to slots, and [`Pages`] of entries.
+//! The storage of the producer table, laid out to minimize cache misses per append: a
+//! [`SlotIndex`] from hashes to slots, and a [`PagedVec`] of entries.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -14,7 +14,7 @@ use foldhash::fast::FixedState;
 /// bucket has both hash and slot, and a key is compared only if all 32 bits of its hash match.
 /// Buckets are in the order of their hashes, so a table grows by copying from front to back.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Index {
+pub(super) struct SlotIndex {
     buckets: Vec<Bucket>,
     len: usize,
 }
@@ -26,15 +26,15 @@ struct Bucket {
     slot: u32,
 }
 
-const EMPTY: Bucket = Bucket { hash: 0, slot: u32::MAX };
+const EMPTY_BUCKET: Bucket = Bucket { hash: 0, slot: u32::MAX };
 
 /// The minimum number of buckets once an index has allocated.
 const MIN_BUCKETS: usize = 8;
 
-impl Index {
+impl SlotIndex {
     pub(super) fn with_capacity(slots: usize) -> Self {
         let buckets = if slots == 0 { 0 } else { (slots + slots / 2).max(MIN_BUCKETS) };
-        Self { buckets: vec![EMPTY; buckets], len: 0 }
+        Self { buckets: vec![EMPTY_BUCKET; buckets], len: 0 }
     }
 
     /// The 32 bits of a key's hash that an index uses.
@@ -70,7 +70,9 @@ impl Index {
     ) -> Result<(usize, u32), usize> {
         let mut position = self.probe_start(hash);
         // Terminates, since at least a quarter of the buckets are empty.
-        while let Some(bucket) = self.buckets.get(position).filter(|it| it.slot != EMPTY.slot) {
+        while let Some(bucket) =
+            self.buckets.get(position).filter(|it| it.slot != EMPTY_BUCKET.slot)
+        {
             if bucket.hash == hash && matches(bucket.slot) {
                 return Ok((position, bucket.slot));
             }
@@ -106,9 +108,9 @@ impl Index {
 
     #[cold]
     fn grow(&mut self) {
-        let buckets = vec![EMPTY; (self.buckets.len() / 2 * 3).max(MIN_BUCKETS)];
+        let buckets = vec![EMPTY_BUCKET; (self.buckets.len() / 2 * 3).max(MIN_BUCKETS)];
         for bucket in mem::replace(&mut self.buckets, buckets) {
-            if bucket.slot != EMPTY.slot
+            if bucket.slot != EMPTY_BUCKET.slot
                 && let Err(position) = self.probe(bucket.hash, |_| false)
             {
                 self.set(position, bucket);
@@ -128,7 +130,9 @@ impl Index {
         let Ok((mut gap, _)) = self.probe(hash, |it| it == slot) else { return };
         self.len -= 1;
         let mut position = self.next_position(gap);
-        while let Some(&bucket) = self.buckets.get(position).filter(|it| it.slot != EMPTY.slot) {
+        while let Some(&bucket) =
+            self.buckets.get(position).filter(|it| it.slot != EMPTY_BUCKET.slot)
+        {
             // Backward shift: a bucket moves into the gap unless its probing starts after the gap.
             if self.distance(self.probe_start(bucket.hash), position)
                 >= self.distance(gap, position)
@@ -138,7 +142,7 @@ impl Index {
             }
             position = self.next_position(position);
         }
-        self.set(gap, EMPTY);
+        self.set(gap, EMPTY_BUCKET);
     }
 
     #[inline]
@@ -159,14 +163,14 @@ const PAGE_LEN: usize = 4096;
 
 /// A vector in pages, which grows without copying its elements.
 ///
-/// A `Vec` that doubles its capacity wastes up to half of its memory. `Pages` wastes at most an
+/// A `Vec` that doubles its capacity wastes up to half of its memory. `PagedVec` wastes at most an
 /// eighth, or four elements.
 #[derive(Clone, Debug)]
-pub(super) struct Pages<T> {
+pub(super) struct PagedVec<T> {
     pages: Vec<Vec<T>>,
 }
 
-impl<T: Copy> Pages<T> {
+impl<T: Copy> PagedVec<T> {
     pub(super) fn with_capacity(elements: usize) -> Self {
         let full = elements / PAGE_LEN;
         let mut pages: Vec<_> = (0..full).map(|_| Vec::with_capacity(PAGE_LEN)).collect();
@@ -228,7 +232,7 @@ mod tests {
                 1 => slot / 10,
                 _ => slot.wrapping_mul(0x9e37_79b9),
             };
-            let (mut index, mut map) = (Index::default(), BTreeMap::new());
+            let (mut index, mut map) = (SlotIndex::default(), BTreeMap::new());
             for (step, is_high, slot) in steps {
                 let slot = if is_high { slot + 1000 } else { slot };
                 let hash = hash_of(slot % 1000);

@@ -190,7 +190,7 @@ impl ProducerStates {
     /// delete the file, and call this again. An I/O error does not mean that the file is corrupt.
     pub fn snapshot_to_load(&self, from: ReloadFrom) -> Option<i64> {
         let latest = self.snapshots.latest();
-        let wanted = match from {
+        let requested = match from {
             ReloadFrom::Newest => None,
             ReloadFrom::OneBefore => self.snapshots.iter().nth_back(1),
             ReloadFrom::AtMost(offset) => {
@@ -198,7 +198,7 @@ impl ProducerStates {
             }
             ReloadFrom::LogStart => return None,
         };
-        wanted.or(latest)
+        requested.or(latest)
     }
 
     /// Replaces all producers and transactions with the contents of the snapshot at `offset`.
@@ -220,10 +220,10 @@ impl ProducerStates {
         let entries = entries.into_iter();
         let mut table = ProducerTable::with_capacity(entries.size_hint().0, self.config.hash_seed);
         let mut ongoing = Vec::new();
-        for saved in entries {
-            check(&saved, offset)?;
-            let producer_id = saved.producer_id;
-            let entry = ProducerEntry::from(&saved);
+        for snapshot_entry in entries {
+            check_entry(&snapshot_entry, offset)?;
+            let producer_id = snapshot_entry.producer_id;
+            let entry = ProducerEntry::from(&snapshot_entry);
             if let Some(first_offset) = entry.current_transaction() {
                 ongoing.push(OngoingTransaction { first_offset, producer_id, position: None });
             }
@@ -262,12 +262,12 @@ impl ProducerStates {
 }
 
 /// Checks that this entry is valid in a snapshot at `offset`.
-fn check(saved: &SnapshotEntry, offset: i64) -> Result<(), ProducerLoadError> {
-    let &SnapshotEntry { producer_id, last_offset, offset_delta, .. } = saved;
+fn check_entry(snapshot_entry: &SnapshotEntry, offset: i64) -> Result<(), ProducerLoadError> {
+    let &SnapshotEntry { producer_id, last_offset, offset_delta, .. } = snapshot_entry;
     if last_offset >= 0 && i64::from(offset_delta) > last_offset {
         return Err(ProducerLoadError::BeforeStart { producer_id, last_offset, offset_delta });
     }
-    let first_offset = saved.current_txn_first_offset;
+    let first_offset = snapshot_entry.current_txn_first_offset;
     if first_offset >= offset {
         return Err(ProducerLoadError::TransactionBeyondEnd { producer_id, first_offset, offset });
     }
@@ -326,11 +326,11 @@ pub struct Rebuild {
     from: ReloadFrom,
     /// Whether the log after the snapshot is read.
     must_replay: bool,
-    phase: Phase,
+    phase: RebuildPhase,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Phase {
+enum RebuildPhase {
     /// Write the snapshots from this index of `snapshot_offsets` on, without reading the log.
     WriteSnapshots(usize),
     Truncate,
@@ -365,7 +365,8 @@ impl ProducerStates {
         segments.dedup();
         let skips_replay =
             missing == MissingSnapshots::Trust && self.snapshots().latest().is_none();
-        let phase = if skips_replay { Phase::WriteSnapshots(0) } else { Phase::Truncate };
+        let phase =
+            if skips_replay { RebuildPhase::WriteSnapshots(0) } else { RebuildPhase::Truncate };
         Rebuild { segments, log_start, log_end, from, must_replay: true, phase }
     }
 }
@@ -376,59 +377,59 @@ impl Rebuild {
     pub fn next_step(&mut self, states: &mut ProducerStates) -> Option<RebuildStep> {
         loop {
             match self.phase {
-                Phase::WriteSnapshots(index) => {
-                    let wanted = self.snapshot_offsets();
-                    let Some(&offset) = wanted.get(index) else {
-                        self.phase = Phase::Done;
+                RebuildPhase::WriteSnapshots(index) => {
+                    let snapshot_offsets = self.snapshot_offsets();
+                    let Some(&offset) = snapshot_offsets.get(index) else {
+                        self.phase = RebuildPhase::Done;
                         continue;
                     };
-                    self.phase = Phase::WriteSnapshots(index + 1);
+                    self.phase = RebuildPhase::WriteSnapshots(index + 1);
                     states.set_map_end_offset(offset);
                     if let Some(due) = states.snapshot_due() {
                         return Some(RebuildStep::Write(due));
                     }
                 }
-                Phase::Truncate => {
+                RebuildPhase::Truncate => {
                     let was_empty = states.is_empty() && states.map_end_offset() >= self.log_end;
                     self.must_replay = !was_empty;
                     let truncation = states.truncate(self.log_start, self.log_end);
                     self.phase = if truncation.must_load {
-                        Phase::Load(None)
+                        RebuildPhase::Load(None)
                     } else {
-                        Phase::Replay(0, false)
+                        RebuildPhase::Replay(0, false)
                     };
                     if !truncation.deleted.is_empty() {
                         return Some(RebuildStep::Delete(truncation.deleted));
                     }
                 }
-                Phase::Load(tried) => {
-                    let is_loaded = tried == Some(states.map_end_offset());
+                RebuildPhase::Load(previous_attempt) => {
+                    let is_loaded = previous_attempt == Some(states.map_end_offset());
                     // If the host neither loaded nor dropped the last snapshot, skip that snapshot
                     // and all older snapshots.
                     let next = { states.snapshot_to_load(self.from) }
-                        .filter(|&offset| !is_loaded && tried != Some(offset));
+                        .filter(|&offset| !is_loaded && previous_attempt != Some(offset));
                     let Some(offset) = next else {
                         // Deviation: Kafka skips the replay even now, so it misses the marker of a
                         // transaction in the snapshot, and the last stable offset never advances.
                         self.must_replay |= states.first_undecided_offset().is_some();
-                        self.phase = Phase::Replay(0, false);
+                        self.phase = RebuildPhase::Replay(0, false);
                         continue;
                     };
-                    self.phase = Phase::Load(Some(offset));
+                    self.phase = RebuildPhase::Load(Some(offset));
                     return Some(RebuildStep::Load(offset));
                 }
-                Phase::Replay(..) if !self.must_replay => self.phase = Phase::Finish,
-                Phase::Replay(index, wrote_snapshot) => {
+                RebuildPhase::Replay(..) if !self.must_replay => self.phase = RebuildPhase::Finish,
+                RebuildPhase::Replay(index, wrote_snapshot) => {
                     if let Some(step) = self.replay(states, index, wrote_snapshot) {
                         return Some(step);
                     }
                 }
-                Phase::Finish => {
-                    self.phase = Phase::Done;
+                RebuildPhase::Finish => {
+                    self.phase = RebuildPhase::Done;
                     states.set_map_end_offset(self.log_end);
                     return states.snapshot_due().map(RebuildStep::Write);
                 }
-                Phase::Done => return None,
+                RebuildPhase::Done => return None,
             }
         }
     }
@@ -449,12 +450,12 @@ impl Rebuild {
         let end = states.map_end_offset();
         let base = self.segments.get(index).copied().filter(|&base| base < self.log_end);
         let Some(base) = base.filter(|_| end < self.log_end) else {
-            self.phase = Phase::Finish;
+            self.phase = RebuildPhase::Finish;
             return None;
         };
         let until =
             self.segments.get(index + 1).map_or(self.log_end, |&next| next.min(self.log_end));
-        self.phase = Phase::Replay(index + 1, false);
+        self.phase = RebuildPhase::Replay(index + 1, false);
         let from = base.max(end).max(self.log_start);
         if from >= until {
             return None;
@@ -464,7 +465,7 @@ impl Rebuild {
             && self.snapshot_offsets().contains(&base)
             && let Some(due) = states.snapshot_due()
         {
-            self.phase = Phase::Replay(index, true);
+            self.phase = RebuildPhase::Replay(index, true);
             return Some(RebuildStep::Write(due));
         }
         Some(RebuildStep::Replay { segment: base, from, until })
@@ -547,11 +548,11 @@ impl Snapshots {
     /// Drops the snapshots that belong to no segment. The highest of them stays if it is above all
     /// base offsets, like the snapshot that a clean shutdown writes at the log end offset.
     fn remove_stray(&mut self, segments: impl IntoIterator<Item = i64>) -> Vec<i64> {
-        let mut bases: Vec<_> = segments.into_iter().collect();
-        sort(&mut bases);
-        let is_stray = |offset: &i64| bases.binary_search(offset).is_err();
+        let mut base_offsets: Vec<_> = segments.into_iter().collect();
+        sort(&mut base_offsets);
+        let is_stray = |offset: &i64| base_offsets.binary_search(offset).is_err();
         let stray = self.iter().rev().find(is_stray);
-        let kept = stray.filter(|offset| bases.last().is_none_or(|last| offset > last));
+        let kept = stray.filter(|offset| base_offsets.last().is_none_or(|last| offset > last));
         self.remove_all(|offset| is_stray(&offset) && Some(offset) != kept)
     }
 }

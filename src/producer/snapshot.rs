@@ -12,7 +12,7 @@ use super::states::ProducerStates;
 use crate::codec::{FixedWriter, Reader, crc32c};
 use crate::time::Timestamp;
 
-const SUFFIX: &str = ".snapshot";
+const FILE_SUFFIX: &str = ".snapshot";
 
 /// The name of the snapshot file of that offset: 20 decimal digits and `.snapshot`.
 ///
@@ -24,12 +24,12 @@ const SUFFIX: &str = ".snapshot";
 /// assert_eq!(snapshot_offset(&name), Some(5));
 /// ```
 pub fn snapshot_file_name(offset: i64) -> String {
-    format!("{offset:020}{SUFFIX}")
+    format!("{offset:020}{FILE_SUFFIX}")
 }
 
 /// The name to which the snapshot file of that offset is renamed before it is deleted.
 pub fn deleted_snapshot_file_name(offset: i64) -> String {
-    format!("{offset:020}{SUFFIX}.deleted")
+    format!("{offset:020}{FILE_SUFFIX}.deleted")
 }
 
 /// The offset of the snapshot file of that name; `None` if it is not a snapshot file.
@@ -37,7 +37,7 @@ pub fn deleted_snapshot_file_name(offset: i64) -> String {
 /// Deviation: only names with 20 digits, as Kafka writes them, are accepted. Kafka accepts any
 /// number, and fails to start if anything else precedes `.snapshot`.
 pub fn snapshot_offset(file_name: &str) -> Option<i64> {
-    let digits = file_name.strip_suffix(SUFFIX)?;
+    let digits = file_name.strip_suffix(FILE_SUFFIX)?;
     let is_canonical = digits.len() == 20 && digits.bytes().all(|byte| byte.is_ascii_digit());
     if is_canonical { digits.parse().ok() } else { None }
 }
@@ -189,7 +189,7 @@ impl<'a> Snapshot<'a> {
             return Err(ProducerSnapshotError::Checksum { expected: checksum, actual });
         }
         let snapshot = Self { entries };
-        snapshot.iter().try_for_each(|entry| check(&entry))?;
+        snapshot.iter().try_for_each(|entry| check_entry(&entry))?;
         Ok(snapshot)
     }
 
@@ -205,11 +205,11 @@ impl<'a> Snapshot<'a> {
 
     /// The producers in file order.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = SnapshotEntry> + use<'a> {
-        self.entries.iter().map(read)
+        self.entries.iter().map(decode_entry)
     }
 }
 
-fn check(entry: &SnapshotEntry) -> Result<(), ProducerSnapshotError> {
+fn check_entry(entry: &SnapshotEntry) -> Result<(), ProducerSnapshotError> {
     let SnapshotEntry { producer_id, .. } = *entry;
     // Each field with its minimum.
     let fields = [
@@ -235,7 +235,7 @@ pub fn encode_snapshot(entries: impl ExactSizeIterator<Item = SnapshotEntry>, ou
     out.extend_from_slice(&[0; HEADER_SIZE - 2]);
     let mut count = 0_i32;
     for entry in entries.take(i32::MAX as usize) {
-        out.extend_from_slice(&write(&entry));
+        out.extend_from_slice(&encode_entry(&entry));
         count += 1;
     }
     if let Some(field) = out.get_mut(start + CRC_RANGE_START..start + HEADER_SIZE) {
@@ -257,7 +257,7 @@ impl ProducerStates {
     /// [`snapshot_written`](Self::snapshot_written). The host need not hold the log's lock while it
     /// writes the file.
     pub fn encode_snapshot(&self, out: &mut Vec<u8>) {
-        let slots = self.table.sorted();
+        let slots = self.table.sorted_slots();
         let entries = slots.iter().map(|&slot| {
             let producer_id = self.table.id(slot).unwrap_or_default();
             SnapshotEntry::new(producer_id, self.entry(Some(slot)))
@@ -267,7 +267,7 @@ impl ProducerStates {
 }
 
 #[inline]
-fn write(entry: &SnapshotEntry) -> [u8; ENTRY_SIZE] {
+fn encode_entry(entry: &SnapshotEntry) -> [u8; ENTRY_SIZE] {
     FixedWriter::new()
         .put(entry.producer_id.to_be_bytes())
         .put(entry.producer_epoch.to_be_bytes())
@@ -282,7 +282,7 @@ fn write(entry: &SnapshotEntry) -> [u8; ENTRY_SIZE] {
 
 /// Decodes a producer's entry. The array has exactly the size of the fields, so no read fails.
 #[inline]
-fn read(bytes: &[u8; ENTRY_SIZE]) -> SnapshotEntry {
+fn decode_entry(bytes: &[u8; ENTRY_SIZE]) -> SnapshotEntry {
     let mut fields = Reader::new(bytes);
     SnapshotEntry {
         producer_id: fields.int64("producer id").unwrap_or_default(),

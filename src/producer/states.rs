@@ -8,7 +8,7 @@ use core::mem;
 use thiserror::Error;
 use tracing::info;
 
-use super::append::{Append, HeldAppend, PackedBatch, Staged, StagingBuffer};
+use super::append::{Append, HeldAppend, PackedBatch, StagedChanges, StagingBuffer};
 use super::batch::{Origin, ProducerBatch};
 use super::config::{ExpiryTime, ProducerConfig};
 use super::entry::{ProducerEntry, TransactionChange};
@@ -138,7 +138,7 @@ impl ProducerStates {
         append: &mut Append,
         batch: &ProducerBatch,
     ) -> Result<ProducerVerdict, ProducerAppendError> {
-        let is_first = matches!(append.staged, Staged::Nothing);
+        let is_first = matches!(append.staged, StagedChanges::Nothing);
         if !is_first || append.revision != self.revision || batch.base_offset < append.end_offset {
             return self.push_next(append, batch);
         }
@@ -149,7 +149,7 @@ impl ProducerStates {
             && let Some(verdict) = validate_fast_path(entry, batch)
         {
             if verdict == ProducerVerdict::New {
-                append.staged = Staged::One(PackedBatch::new(batch, Some(slot), None));
+                append.staged = StagedChanges::One(PackedBatch::new(batch, Some(slot), None));
                 append.end_offset = batch.last_offset + 1;
             }
             return Ok(verdict);
@@ -173,9 +173,10 @@ impl ProducerStates {
             ProducerVerdict::Duplicate(_) => return Ok(verdict),
             ProducerVerdict::NoProducer => {}
             ProducerVerdict::New => {
-                let completed = verification.filter(|it| !it.outlives(batch));
-                let packed = PackedBatch::new(batch, slot, completed.map(Verification::guard));
-                append.staged = Staged::One(packed);
+                let completed_verification = verification.filter(|it| !it.outlives(batch));
+                let packed =
+                    PackedBatch::new(batch, slot, completed_verification.map(Verification::guard));
+                append.staged = StagedChanges::One(packed);
             }
         }
         append.end_offset = batch.last_offset + 1;
@@ -197,7 +198,7 @@ impl ProducerStates {
             let &ProducerBatch { base_offset, last_offset, .. } = batch;
             return Err(ProducerAppendError::Offsets { base_offset, last_offset });
         }
-        if matches!(append.staged, Staged::One(_)) {
+        if matches!(append.staged, StagedChanges::One(_)) {
             self.move_to_buffer(append, Box::default());
         }
         let slot = self.table.find(batch.producer_id);
@@ -213,9 +214,10 @@ impl ProducerStates {
             ProducerVerdict::Duplicate(_) => return Ok(verdict),
             ProducerVerdict::NoProducer => {}
             ProducerVerdict::New => {
-                let completed = verification.filter(|it| !it.outlives(batch));
-                let packed = PackedBatch::new(batch, slot, completed.map(Verification::guard));
-                if let Staged::Many(buffer) = &mut append.staged {
+                let completed_verification = verification.filter(|it| !it.outlives(batch));
+                let packed =
+                    PackedBatch::new(batch, slot, completed_verification.map(Verification::guard));
+                if let StagedChanges::Many(buffer) = &mut append.staged {
                     buffer.push(&packed, self.entry(slot));
                 }
             }
@@ -227,9 +229,9 @@ impl ProducerStates {
     /// Moves the only batch of an append to an empty staging buffer, so that more batches can
     /// follow.
     pub(super) fn move_to_buffer(&self, append: &mut Append, mut buffer: Box<StagingBuffer>) {
-        if let Staged::One(packed) = append.staged {
+        if let StagedChanges::One(packed) = append.staged {
             buffer.push(&packed, self.entry(packed.slot()));
-            append.staged = Staged::Many(buffer);
+            append.staged = StagedChanges::Many(buffer);
         }
     }
 
@@ -240,7 +242,7 @@ impl ProducerStates {
         batch: &ProducerBatch,
         entry: &ProducerEntry,
         verification: Option<&Verification>,
-        is_new: bool,
+        is_new_producer: bool,
     ) -> Result<ProducerVerdict, ProducerAppendError> {
         let context = Circumstances {
             origin: append.origin,
@@ -253,14 +255,14 @@ impl ProducerStates {
         let verdict =
             judge(entry, batch, &context).inspect_err(|error| log_rejection(batch, error))?;
         if verdict == ProducerVerdict::New {
-            let starts = entry.current_transaction().is_none()
+            let starts_transaction = entry.current_transaction().is_none()
                 && batch.is_transactional()
                 && !batch.is_marker();
-            if starts && self.transactions.contains(batch.base_offset) {
+            if starts_transaction && self.transactions.contains(batch.base_offset) {
                 let first_offset = batch.base_offset;
                 return Err(ProducerAppendError::TransactionOffset { first_offset });
             }
-            if is_new && append.origin != Origin::Replication {
+            if is_new_producer && append.origin != Origin::Replication {
                 self.check_producer_limit(append)?;
             }
         }
@@ -270,8 +272,9 @@ impl ProducerStates {
     /// Checks that another new producer fits within the limit, or that a producer can be evicted
     /// for it.
     fn check_producer_limit(&self, append: &Append) -> Result<(), ProducerAppendError> {
-        let (new, open) =
-            append.buffer().map_or((0, 0), |buffer| (buffer.new_producers, buffer.open_delta));
+        let (new, open) = append
+            .buffer()
+            .map_or((0, 0), |buffer| (buffer.new_producers, buffer.open_transactions_delta));
         let (producers, max) = (self.table.len(), self.config.producers_max);
         let open = self.transactions.ongoing_count().saturating_add_signed(open);
         if producers + new >= max as usize && open + new >= max as usize {
@@ -288,18 +291,18 @@ impl ProducerStates {
     ///
     /// Empty for an append that is out of date, whose commit would fail.
     pub fn staged(&self, append: &Append) -> impl Iterator<Item = (i64, ProducerEntry)> {
-        let staged = if self.is_current(append) { &append.staged } else { &Staged::Nothing };
+        let staged = if self.is_current(append) { &append.staged } else { &StagedChanges::Nothing };
         let one = match staged {
-            Staged::One(packed) => {
+            StagedChanges::One(packed) => {
                 let mut entry = *self.entry(packed.slot());
                 let _ = entry.apply(&packed.batch());
                 Some((packed.producer_id, entry))
             }
-            Staged::Nothing | Staged::Many(_) => None,
+            StagedChanges::Nothing | StagedChanges::Many(_) => None,
         };
         let many = match staged {
-            Staged::Many(buffer) => buffer.producers.as_slice(),
-            Staged::Nothing | Staged::One(_) => &[],
+            StagedChanges::Many(buffer) => buffer.producers.as_slice(),
+            StagedChanges::Nothing | StagedChanges::One(_) => &[],
         };
         one.into_iter().chain(many.iter().map(|staged| (staged.id, staged.entry)))
     }
@@ -321,13 +324,15 @@ impl ProducerStates {
             return Err(CommitError);
         }
         match &append.staged {
-            Staged::Nothing => {}
-            Staged::One(packed) => {
+            StagedChanges::Nothing => {}
+            StagedChanges::One(packed) => {
                 self.commit_one(packed, now)?;
                 self.revision += 1;
             }
-            Staged::Many(_) => {
-                if let Staged::Many(buffer) = mem::replace(&mut append.staged, Staged::Nothing) {
+            StagedChanges::Many(_) => {
+                if let StagedChanges::Many(buffer) =
+                    mem::replace(&mut append.staged, StagedChanges::Nothing)
+                {
                     self.commit_many(buffer, now)?;
                 }
                 self.revision += 1;
@@ -352,7 +357,7 @@ impl ProducerStates {
             self.track_timestamp(batch.producer_id, previous, last_seen);
             change
         } else {
-            if self.excess(1) > 0 {
+            if self.excess_producers(1) > 0 {
                 if self.table.find(batch.producer_id).is_some() {
                     return Err(CommitError);
                 }
@@ -370,7 +375,7 @@ impl ProducerStates {
         match change {
             TransactionChange::Unchanged => {}
             TransactionChange::Started => {
-                self.transactions.start(OngoingTransaction::started(batch));
+                self.transactions.start(OngoingTransaction::from_first_batch(batch));
             }
             TransactionChange::Completed(completed) => self.transactions.end(completed),
         }
@@ -415,10 +420,10 @@ impl ProducerStates {
                 self.verifications.remove_if_guard(staged.id, guard);
             }
         }
-        for transaction in buffer.started.drain(..) {
+        for transaction in buffer.started_transactions.drain(..) {
             self.transactions.start(transaction);
         }
-        for completed in buffer.completed.drain(..) {
+        for completed in buffer.completed_transactions.drain(..) {
             self.transactions.end(completed);
         }
         buffer.clear();
@@ -454,7 +459,7 @@ impl ProducerStates {
     /// response to `DescribeProducers`. O(n) if they were added in id order, else O(n log n).
     #[doc(alias = "activeProducers")]
     pub fn producers(&self) -> impl Iterator<Item = (i64, &ProducerEntry)> {
-        let slots = self.table.sorted().into_iter();
+        let slots = self.table.sorted_slots().into_iter();
         slots.filter_map(|slot| Some((self.table.id(slot)?, self.table.entry(slot)?)))
     }
 

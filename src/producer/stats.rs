@@ -26,7 +26,7 @@ impl ProducerStates {
     pub fn stats(&self) -> ProducerStats {
         /// The estimated overhead per item: its key, its hash table entry and its expiration
         /// timestamp.
-        const KEY_BYTES: usize = 40;
+        const ITEM_OVERHEAD_BYTES: usize = 40;
         let producers = self.table.len();
         let ongoing_transactions = self.transactions.ongoing_count();
         let unreplicated_transactions = self.transactions.unreplicated_count();
@@ -37,9 +37,9 @@ impl ProducerStates {
             ongoing_transactions,
             unreplicated_transactions,
             verifications,
-            bytes: producers * (KEY_BYTES + size_of::<ProducerEntry>())
-                + transactions * (KEY_BYTES + size_of::<UnreplicatedTransaction>())
-                + verifications * (KEY_BYTES + size_of::<Verification>()),
+            bytes: producers * (ITEM_OVERHEAD_BYTES + size_of::<ProducerEntry>())
+                + transactions * (ITEM_OVERHEAD_BYTES + size_of::<UnreplicatedTransaction>())
+                + verifications * (ITEM_OVERHEAD_BYTES + size_of::<Verification>()),
         }
     }
 }

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use foldhash::fast::FixedState;
 
 use super::entry::ProducerEntry;
-use super::index::{Index, Pages};
+use super::index::{PagedVec, SlotIndex};
 
 /// The timestamp of a producer that cannot expire, because it has an open transaction.
 pub(super) const NEVER_EXPIRES: i64 = i64::MAX;
@@ -17,9 +17,9 @@ pub(super) const NEVER_EXPIRES: i64 = i64::MAX;
 /// per producer. Slots move when a producer is removed.
 #[derive(Clone, Debug)]
 pub(super) struct ProducerTable {
-    index: Index,
+    index: SlotIndex,
     hasher: FixedState,
-    slots: Pages<Slot>,
+    slots: PagedVec<Slot>,
     /// When the producer was last seen, in ms, or [`NEVER_EXPIRES`].
     timestamps: Vec<i64>,
     /// Whether ids ascend from slot to slot.
@@ -41,9 +41,9 @@ impl ProducerTable {
 
     pub(super) fn with_capacity(producers: usize, seed: u64) -> Self {
         Self {
-            index: Index::with_capacity(producers),
+            index: SlotIndex::with_capacity(producers),
             hasher: FixedState::with_seed(seed),
-            slots: Pages::with_capacity(producers),
+            slots: PagedVec::with_capacity(producers),
             timestamps: Vec::with_capacity(producers),
             is_sorted: true,
         }
@@ -55,7 +55,7 @@ impl ProducerTable {
 
     #[inline]
     fn hash(&self, producer_id: i64) -> u32 {
-        Index::hash(&self.hasher, producer_id)
+        SlotIndex::hash(&self.hasher, producer_id)
     }
 
     pub(super) fn find(&self, producer_id: i64) -> Option<u32> {
@@ -170,7 +170,7 @@ impl ProducerTable {
             kept += 1;
         }
         self.truncate(kept);
-        self.index = Index::with_capacity(kept);
+        self.index = SlotIndex::with_capacity(kept);
         for slot in 0..as_slot(kept) {
             if let Some(id) = self.id(slot) {
                 self.index.insert(self.hash(id), slot);
@@ -216,11 +216,11 @@ impl ProducerTable {
 
     pub(super) fn clear(&mut self) {
         self.truncate(0);
-        self.index = Index::default();
+        self.index = SlotIndex::default();
     }
 
     /// The slots by ascending producer id. O(n) if they are already sorted, else O(n log n).
-    pub(super) fn sorted(&self) -> Vec<u32> {
+    pub(super) fn sorted_slots(&self) -> Vec<u32> {
         let mut slots: Vec<_> = (0..as_slot(self.len())).collect();
         if !self.is_sorted {
             slots.sort_by_cached_key(|&slot| self.id(slot));
@@ -281,7 +281,7 @@ mod tests {
                 let before = map.len();
                 map.retain(|_, timestamp| *timestamp > last);
                 prop_assert_eq!(before - map.len(), expired);
-                let found: Vec<_> = { table.sorted() }
+                let found: Vec<_> = { table.sorted_slots() }
                     .into_iter()
                     .map(|slot| (table.id(slot).unwrap(), table.timestamp(slot).unwrap()))
                     .collect();

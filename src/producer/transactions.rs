@@ -48,7 +48,7 @@ pub struct OngoingTransaction {
 
 impl OngoingTransaction {
     /// The transaction that starts with this batch.
-    pub(super) const fn started(batch: &ProducerBatch) -> Self {
+    pub(super) const fn from_first_batch(batch: &ProducerBatch) -> Self {
         let &ProducerBatch { base_offset: first_offset, producer_id, position, .. } = batch;
         Self { first_offset, producer_id, position }
     }
@@ -185,7 +185,7 @@ impl Transactions {
     }
 
     pub(super) fn unreplicated_count(&self) -> usize {
-        self.unreplicated.by_marker.len()
+        self.unreplicated.by_marker_offset.len()
     }
 
     pub(super) fn has_unreplicated(&self) -> bool {
@@ -361,7 +361,7 @@ impl<T> OffsetMap<T> {
 /// order, which is O(n). Nothing is allocated unless it grows.
 #[derive(Clone, Debug)]
 struct UnreplicatedQueue {
-    by_marker: VecDeque<UnreplicatedTransaction>,
+    by_marker_offset: VecDeque<UnreplicatedTransaction>,
     /// A monotonic queue of the transactions that start before all transactions with later markers.
     /// Its front has the lowest first offset.
     min_queue: VecDeque<UnreplicatedTransaction>,
@@ -371,18 +371,18 @@ struct UnreplicatedQueue {
 impl UnreplicatedQueue {
     const fn new() -> Self {
         Self {
-            by_marker: VecDeque::new(),
+            by_marker_offset: VecDeque::new(),
             min_queue: VecDeque::new(),
             first_offsets: HashSet::with_hasher(FixedState::with_seed(0)),
         }
     }
 
     fn is_empty(&self) -> bool {
-        self.by_marker.is_empty()
+        self.by_marker_offset.is_empty()
     }
 
     fn clear(&mut self) {
-        self.by_marker.clear();
+        self.by_marker_offset.clear();
         self.min_queue.clear();
         self.first_offsets.clear();
     }
@@ -398,16 +398,16 @@ impl UnreplicatedQueue {
             return;
         }
         let marker = transaction.last_offset;
-        if self.by_marker.back().is_none_or(|last| last.last_offset <= marker) {
-            self.by_marker.push_back(transaction);
+        if self.by_marker_offset.back().is_none_or(|last| last.last_offset <= marker) {
+            self.by_marker_offset.push_back(transaction);
             self.push_min_queue(transaction);
             return;
         }
-        let at = self.by_marker.partition_point(|it| it.last_offset <= marker);
-        self.by_marker.insert(at, transaction);
+        let at = self.by_marker_offset.partition_point(|it| it.last_offset <= marker);
+        self.by_marker_offset.insert(at, transaction);
         self.min_queue.clear();
-        for at in 0..self.by_marker.len() {
-            if let Some(&transaction) = self.by_marker.get(at) {
+        for at in 0..self.by_marker_offset.len() {
+            if let Some(&transaction) = self.by_marker_offset.get(at) {
                 self.push_min_queue(transaction);
             }
         }
@@ -424,10 +424,10 @@ impl UnreplicatedQueue {
     /// Removes the transactions whose marker is below this offset.
     fn release_below(&mut self, offset: i64) {
         while let Some(&UnreplicatedTransaction { first_offset, last_offset, .. }) =
-            self.by_marker.front()
+            self.by_marker_offset.front()
             && last_offset < offset
         {
-            self.by_marker.pop_front();
+            self.by_marker_offset.pop_front();
             self.first_offsets.remove(&first_offset);
             if self.first().is_some_and(|it| it.first_offset == first_offset) {
                 self.min_queue.pop_front();
@@ -442,7 +442,7 @@ impl UnreplicatedQueue {
 
     /// Iterates by first offset. O(n log n).
     fn iter(&self) -> impl Iterator<Item = &UnreplicatedTransaction> {
-        let mut all: Vec<_> = self.by_marker.iter().collect();
+        let mut all: Vec<_> = self.by_marker_offset.iter().collect();
         sort_by_key(&mut all, |transaction| transaction.first_offset);
         all.into_iter()
     }

@@ -132,7 +132,7 @@ pub fn judge(
     }
     match batch.content {
         Content::Data { base_sequence, is_transactional, .. } => {
-            let data = Data { base_sequence, offset_delta, is_transactional };
+            let data = DataBatchFields { base_sequence, offset_delta, is_transactional };
             validate_data(entry, batch, data, context)
         }
         Content::Marker(marker) => validate_marker(entry, batch, Some(marker), context),
@@ -165,7 +165,7 @@ pub(super) fn validate_fast_path(
 }
 
 #[derive(Clone, Copy)]
-struct Data {
+struct DataBatchFields {
     base_sequence: i32,
     offset_delta: i32,
     is_transactional: bool,
@@ -175,7 +175,7 @@ struct Data {
 fn validate_data(
     entry: &ProducerEntry,
     batch: &ProducerBatch,
-    data: Data,
+    data: DataBatchFields,
     context: &Circumstances<'_>,
 ) -> Result<ProducerVerdict, ProducerAppendError> {
     let &ProducerBatch { producer_id, producer_epoch: epoch, .. } = batch;
@@ -298,7 +298,7 @@ fn check_sequence(
 fn check_transaction(
     entry: &ProducerEntry,
     batch: &ProducerBatch,
-    data: Data,
+    data: DataBatchFields,
     origin: Origin,
 ) -> Result<(), ProducerAppendError> {
     let &ProducerBatch { producer_id, producer_epoch: epoch, .. } = batch;

@@ -10,8 +10,8 @@ use tracing::debug;
 
 use super::manager::TopologyManager;
 use super::operation::{
-    Atomicity, BeliefWrite, Deleting, Deletion, DeletionStep, Kind, OperationId, Progress,
-    TopologyEffect, Trigger, answered,
+    Atomicity, BeliefWrite, DeleteProgress, Deletion, DeletionEntry, DeletionStep, DeletionTrigger,
+    OperationId, OperationKind, TopologyEffect, answered,
 };
 use super::plugin::Barrier;
 use super::stored_epoch::{
@@ -74,7 +74,7 @@ impl TopologyManager {
         } else {
             BarrierBatch::default()
         };
-        let trigger = Trigger::DeleteGroups(requested);
+        let trigger = DeletionTrigger::DeleteGroups(requested);
         if batch.barriers.is_empty() {
             self.end_deletion(operation, trigger, &[]);
         } else {
@@ -111,7 +111,7 @@ impl TopologyManager {
             return ClassicJoin::Refused;
         }
         let operation = self.next_operation_id();
-        let trigger = Trigger::Conversion(group_id);
+        let trigger = DeletionTrigger::Conversion(group_id);
         self.begin_deletion(operation, trigger, Atomicity::Atomic, batch);
         ClassicJoin::Pending(operation)
     }
@@ -169,7 +169,7 @@ impl TopologyManager {
         // empty.
         let batch = self.prepare_barriers(eligible.iter(), groups);
         let operation = self.next_operation_id();
-        self.begin_deletion(operation, Trigger::Cleanup, Atomicity::Split, batch);
+        self.begin_deletion(operation, DeletionTrigger::Cleanup, Atomicity::Split, batch);
         self.cleanup_cycle = Some(operation);
         Cleanup::Started(operation)
     }
@@ -201,12 +201,12 @@ impl TopologyManager {
     fn begin_deletion(
         &mut self,
         operation: OperationId,
-        trigger: Trigger,
+        trigger: DeletionTrigger,
         atomicity: Atomicity,
         batch: BarrierBatch,
     ) {
-        let step = DeletionStep::Marking(batch.barriers);
-        self.begin_operation(operation, Kind::Deletion(Deletion { trigger, step }));
+        let step = DeletionStep::WritingBarriers(batch.barriers);
+        self.begin_operation(operation, OperationKind::Deletion(Deletion { trigger, step }));
         self.write(operation, atomicity, batch.beliefs);
     }
 
@@ -222,33 +222,35 @@ impl TopologyManager {
     ) -> Option<Deletion> {
         let Deletion { trigger, step } = deletion;
         match (step, result) {
-            (DeletionStep::Marking(barriers), Ok(())) if barriers.is_empty() => {
+            (DeletionStep::WritingBarriers(barriers), Ok(())) if barriers.is_empty() => {
                 self.end_deletion(id, trigger, &[]);
             }
-            (DeletionStep::Marking(barriers), Ok(())) => {
-                let mut called = Vec::with_capacity(barriers.len());
+            (DeletionStep::WritingBarriers(barriers), Ok(())) => {
+                let mut called_groups = Vec::with_capacity(barriers.len());
                 for barrier in barriers {
                     let group_id = barrier.group_id().clone();
-                    let token = self.register_call(id, called.len(), now);
+                    let token = self.register_call(id, called_groups.len(), now);
                     self.emit(TopologyEffect::Delete(barrier.committed().delete(token)));
-                    called.push(Deleting { group_id, progress: Progress::Called });
+                    called_groups
+                        .push(DeletionEntry { group_id, progress: DeleteProgress::InFlight });
                 }
-                let step = DeletionStep::Calling { awaited: called.len(), groups: called };
+                let step =
+                    DeletionStep::Calling { awaited: called_groups.len(), groups: called_groups };
                 return Some(Deletion { trigger, step });
             }
-            (DeletionStep::Marking(_), Err(error)) => {
+            (DeletionStep::WritingBarriers(_), Err(error)) => {
                 debug!(operation = id.0, %error, "barrier of topology descriptions failed");
                 self.fail_deletion(id, &trigger, answered(error));
             }
             (step @ DeletionStep::Calling { .. }, _) => return Some(Deletion { trigger, step }),
-            (DeletionStep::Finalizing(called), result) => {
+            (DeletionStep::Finalizing(called_groups), result) => {
                 if let Err(error) = result {
                     // The stored epochs stay uncertain, so the next operation repeats the plugin
                     // deletes.
                     debug!(operation = id.0, %error, "topology descriptions not finalized");
                     self.back_off_conversion(&trigger, groups, random, now);
                 }
-                self.end_deletion(id, trigger, &called);
+                self.end_deletion(id, trigger, &called_groups);
             }
         }
         None
@@ -257,13 +259,13 @@ impl TopologyManager {
     /// Starts a backoff for classic joins, which would otherwise call the plugin again at once.
     fn back_off_conversion(
         &mut self,
-        trigger: &Trigger,
+        trigger: &DeletionTrigger,
         groups: &impl Groups,
         random: &mut (impl Random + ?Sized),
         now: Monotonic,
     ) {
         // No state is kept for groups that do not exist.
-        if let Trigger::Conversion(group_id) = trigger
+        if let DeletionTrigger::Conversion(group_id) = trigger
             && groups.latest(group_id).is_some()
         {
             let epoch = StoredEpoch::Uncertain.to_record();
@@ -277,7 +279,7 @@ impl TopologyManager {
         id: OperationId,
         deletion: Deletion,
         index: usize,
-        progress: Progress,
+        progress: DeleteProgress,
     ) -> Deletion {
         let Deletion { trigger, mut step } = deletion;
         if let DeletionStep::Calling { groups, awaited } = &mut step
@@ -289,7 +291,7 @@ impl TopologyManager {
             let group_id = group.group_id.clone();
             if self.locks.get(&group_id) == Some(&id) {
                 self.locks.remove(&group_id);
-                if progress == Progress::Deleted {
+                if progress == DeleteProgress::Deleted {
                     self.push_backoff.clear_group(&group_id);
                     self.conversion_backoff.clear_group(&group_id);
                     self.unlocked_early.insert(group_id, (id, index));
@@ -303,15 +305,15 @@ impl TopologyManager {
     pub(super) fn on_all_deletes_ended(
         &mut self,
         id: OperationId,
-        mut trigger: Trigger,
-        called: Vec<Deleting>,
+        mut trigger: DeletionTrigger,
+        called_groups: Vec<DeletionEntry>,
         groups: &impl Groups,
         random: &mut (impl Random + ?Sized),
         now: Monotonic,
     ) -> Option<Deletion> {
         let mut beliefs = Vec::new();
-        for Deleting { group_id, progress } in &called {
-            if *progress == Progress::Deleted {
+        for DeletionEntry { group_id, progress } in &called_groups {
+            if *progress == DeleteProgress::Deleted {
                 self.unlocked_early.remove(group_id);
                 self.locks.insert(group_id.clone(), id);
                 let latest = groups.latest(group_id);
@@ -320,39 +322,41 @@ impl TopologyManager {
                 }
             }
         }
-        if called.iter().all(|it| it.progress == Progress::Failed) {
+        if called_groups.iter().all(|it| it.progress == DeleteProgress::Failed) {
             self.back_off_conversion(&trigger, groups, random, now);
-            self.end_deletion(id, trigger, &called);
+            self.end_deletion(id, trigger, &called_groups);
             return None;
         }
         let atomicity = match trigger {
-            Trigger::Conversion(_) | Trigger::Answered => Atomicity::Atomic,
-            Trigger::Cleanup | Trigger::DeleteGroups(_) => Atomicity::Split,
+            DeletionTrigger::Conversion(_) | DeletionTrigger::Answered => Atomicity::Atomic,
+            DeletionTrigger::Cleanup | DeletionTrigger::DeleteGroups(_) => Atomicity::Split,
         };
-        if let Trigger::Conversion(group_id) = &trigger
+        if let DeletionTrigger::Conversion(group_id) = &trigger
             && groups.latest(group_id).is_some_and(|group| group.life == Life::Live)
         {
             // The group has a member again and is not converted, so the join need not wait for the
             // record.
-            let converted = mem::replace(&mut trigger, Trigger::Answered);
-            self.end_deletion(id, converted, &called);
+            let converted = mem::replace(&mut trigger, DeletionTrigger::Answered);
+            self.end_deletion(id, converted, &called_groups);
         }
         self.write(id, atomicity, beliefs);
-        Some(Deletion { trigger, step: DeletionStep::Finalizing(called) })
+        Some(Deletion { trigger, step: DeletionStep::Finalizing(called_groups) })
     }
 
     /// Fails a deletion whose barrier could not be written.
     pub(super) fn fail_deletion(
         &mut self,
         operation: OperationId,
-        trigger: &Trigger,
+        trigger: &DeletionTrigger,
         code: ErrorCode,
     ) {
         self.emit(match trigger {
-            Trigger::Cleanup => TopologyEffect::CleanupEnded { operation },
-            Trigger::DeleteGroups(_) => TopologyEffect::RefuseDeleteGroups { operation, code },
-            Trigger::Conversion(_) => TopologyEffect::RefuseJoin { operation, code },
-            Trigger::Answered => return,
+            DeletionTrigger::Cleanup => TopologyEffect::CleanupEnded { operation },
+            DeletionTrigger::DeleteGroups(_) => {
+                TopologyEffect::RefuseDeleteGroups { operation, code }
+            }
+            DeletionTrigger::Conversion(_) => TopologyEffect::RefuseJoin { operation, code },
+            DeletionTrigger::Answered => return,
         });
     }
 
@@ -360,24 +364,24 @@ impl TopologyManager {
     pub(super) fn end_deletion(
         &mut self,
         operation: OperationId,
-        trigger: Trigger,
-        groups: &[Deleting],
+        trigger: DeletionTrigger,
+        groups: &[DeletionEntry],
     ) {
-        let failed = groups.iter().filter(|it| it.progress == Progress::Failed);
+        let failed = groups.iter().filter(|it| it.progress == DeleteProgress::Failed);
         let mut failed: Vec<_> = failed.map(|it| &it.group_id).collect();
         sort(&mut failed);
         let is_failed = |group_id: &Arc<str>| failed.binary_search(&group_id).is_ok();
         let effect = match trigger {
-            Trigger::Cleanup => TopologyEffect::CleanupEnded { operation },
-            Trigger::DeleteGroups(requested) => {
+            DeletionTrigger::Cleanup => TopologyEffect::CleanupEnded { operation },
+            DeletionTrigger::DeleteGroups(requested) => {
                 let (failed, remaining) = requested.into_iter().partition(is_failed);
                 TopologyEffect::DeleteGroups { operation, failed, remaining }
             }
-            Trigger::Conversion(group_id) if is_failed(&group_id) => {
+            DeletionTrigger::Conversion(group_id) if is_failed(&group_id) => {
                 TopologyEffect::RefuseJoin { operation, code: ErrorCode::RebalanceInProgress }
             }
-            Trigger::Conversion(group_id) => TopologyEffect::Join { operation, group_id },
-            Trigger::Answered => return,
+            DeletionTrigger::Conversion(group_id) => TopologyEffect::Join { operation, group_id },
+            DeletionTrigger::Answered => return,
         };
         self.emit(effect);
     }

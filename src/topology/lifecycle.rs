@@ -6,7 +6,8 @@ use tracing::debug;
 
 use super::manager::TopologyManager;
 use super::operation::{
-    Deletion, DeletionStep, Kind, Operation, OperationId, Progress, PushStep, TopologyEffect,
+    DeleteProgress, Deletion, DeletionStep, Operation, OperationId, OperationKind, PushStep,
+    TopologyEffect,
 };
 use super::plugin::{Ending, Token};
 use super::stored_epoch::Groups;
@@ -79,7 +80,8 @@ impl TopologyManager {
     /// O(n log n), where n is the number of operations, windows and groups that may need a cleanup.
     pub fn unloaded(&mut self) {
         self.shard = None;
-        let dropped: Vec<_> = self.effects.iter().filter_map(TopologyEffect::call_token).collect();
+        let dropped_calls: Vec<_> =
+            self.effects.iter().filter_map(TopologyEffect::call_token).collect();
         self.effects.retain(TopologyEffect::is_response);
         // Also free the memory of the tables.
         self.locks.clear();
@@ -91,13 +93,13 @@ impl TopologyManager {
         self.push_backoff.clear_all();
         self.conversion_backoff.clear_all();
         self.cleanup_cycle = None;
-        for token in dropped {
+        for token in dropped_calls {
             self.cancel_call(token);
         }
         let ids: Vec<_> = self.operations.keys().copied().collect();
         for id in ids {
             let Some(operation) = self.operations.get_mut(&id) else { continue };
-            operation.is_lost = true;
+            operation.is_shard_unloaded = true;
             if operation.awaited_calls() == 0
                 && let Some(operation) = self.operations.remove(&id)
             {
@@ -112,30 +114,35 @@ impl TopologyManager {
         let Some(call) = self.calls.remove(token) else { return };
         let id = call.operation;
         match self.operations.remove(&id).map(|it| it.kind) {
-            Some(Kind::Push(_)) => self.fail_push(id, ErrorCode::NotCoordinator),
-            Some(Kind::Deletion(deletion)) => {
-                let deletion = self.on_delete_result(id, deletion, call.index, Progress::Uncalled);
-                let operation = Operation { kind: Kind::Deletion(deletion), is_lost: true };
+            Some(OperationKind::Push(_)) => self.fail_push(id, ErrorCode::NotCoordinator),
+            Some(OperationKind::Deletion(deletion)) => {
+                let deletion =
+                    self.on_delete_result(id, deletion, call.index, DeleteProgress::Cancelled);
+                let operation =
+                    Operation { kind: OperationKind::Deletion(deletion), is_shard_unloaded: true };
                 self.operations.insert(id, operation);
             }
             // `MarkUncertain` makes no plugin call.
-            Some(Kind::MarkUncertain(_)) | None => {}
+            Some(OperationKind::MarkUncertain(_)) | None => {}
         }
     }
 
     /// Ends an operation that waited for a write of a shard that was unloaded.
-    fn abort(&mut self, id: OperationId, kind: Kind) {
+    fn abort(&mut self, id: OperationId, kind: OperationKind) {
         let code = ErrorCode::NotCoordinator;
         match kind {
-            Kind::MarkUncertain(_) => {}
-            Kind::Push(push) => {
+            OperationKind::MarkUncertain(_) => {}
+            OperationKind::Push(push) => {
                 debug_assert!(push.step != PushStep::Calling, "the call is in flight");
                 self.fail_push(id, code);
             }
-            Kind::Deletion(Deletion { trigger, step: DeletionStep::Marking(_) }) => {
+            OperationKind::Deletion(Deletion {
+                trigger,
+                step: DeletionStep::WritingBarriers(_),
+            }) => {
                 self.fail_deletion(id, &trigger, code);
             }
-            Kind::Deletion(Deletion {
+            OperationKind::Deletion(Deletion {
                 trigger,
                 step: DeletionStep::Calling { groups, .. } | DeletionStep::Finalizing(groups),
             }) => self.end_deletion(id, trigger, &groups),

@@ -13,7 +13,8 @@ use tracing::trace;
 use super::backoff::Backoff;
 use super::config::TopologyConfig;
 use super::operation::{
-    Atomicity, BeliefWrite, DeletionStep, Kind, Operation, OperationId, Progress, TopologyEffect,
+    Atomicity, BeliefWrite, DeleteProgress, DeletionStep, Operation, OperationId, OperationKind,
+    TopologyEffect,
 };
 use super::plugin::{PendingCall, PendingCalls, Token};
 use super::state::TopologyCounters;
@@ -172,26 +173,26 @@ impl TopologyManager {
     }
 
     /// Begins an operation, which locks its groups.
-    pub(super) fn begin_operation(&mut self, id: OperationId, kind: Kind) {
-        let operation = Operation { kind, is_lost: false };
+    pub(super) fn begin_operation(&mut self, id: OperationId, kind: OperationKind) {
+        let operation = Operation { kind, is_shard_unloaded: false };
         for group_id in operation.locked_groups() {
-            self.mark_overtaken(&group_id);
+            self.mark_superseded(&group_id);
             self.locks.insert(group_id, id);
         }
         trace!(operation = id.0, "operation on topology descriptions begun");
         self.operations.insert(id, operation);
     }
 
-    /// Sets the group's progress to [`Progress::Overtaken`] in the deletion that unlocked the group
-    /// early, if there is such a deletion. That deletion then writes no final record for the group.
-    fn mark_overtaken(&mut self, group_id: &str) {
+    /// Sets the group's progress to [`DeleteProgress::Superseded`] in the deletion that unlocked
+    /// the group early, if there is one. That deletion then writes no final record for the group.
+    fn mark_superseded(&mut self, group_id: &str) {
         if let Some((id, index)) = self.unlocked_early.remove(group_id)
-            && let Some(Operation { kind: Kind::Deletion(deletion), .. }) =
+            && let Some(Operation { kind: OperationKind::Deletion(deletion), .. }) =
                 self.operations.get_mut(&id)
             && let DeletionStep::Calling { groups, .. } = &mut deletion.step
             && let Some(group) = groups.get_mut(index)
         {
-            group.progress = Progress::Overtaken;
+            group.progress = DeleteProgress::Superseded;
         }
     }
 

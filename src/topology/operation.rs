@@ -156,15 +156,17 @@ impl OperationId {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Operation {
-    pub(super) kind: Kind,
+    pub(super) kind: OperationKind,
     /// Whether the shard was unloaded. The operation then writes nothing more, and ends when its
     /// plugin calls return.
-    pub(super) is_lost: bool,
+    #[cfg_attr(feature = "serde", serde(rename = "is_lost"))]
+    pub(super) is_shard_unloaded: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-pub(super) enum Kind {
+#[cfg_attr(feature = "serde", serde(rename = "Kind"))]
+pub(super) enum OperationKind {
     Push(Push),
     Deletion(Deletion),
     /// The plugin has lost a description, so the stored epoch is set to uncertain.
@@ -187,7 +189,8 @@ pub(super) enum PushStep {
     /// committed.
     Confirming,
     /// The barrier is being written.
-    Marking(Barrier),
+    #[cfg_attr(feature = "serde", serde(rename = "Marking"))]
+    WritingBarrier(Barrier),
     /// The plugin call is in flight.
     Calling,
     /// The record with the result of the plugin call is being written.
@@ -197,14 +200,15 @@ pub(super) enum PushStep {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub(super) struct Deletion {
-    pub(super) trigger: Trigger,
+    pub(super) trigger: DeletionTrigger,
     pub(super) step: DeletionStep,
 }
 
 /// What started a deletion.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-pub(super) enum Trigger {
+#[cfg_attr(feature = "serde", serde(rename = "Trigger"))]
+pub(super) enum DeletionTrigger {
     Cleanup,
     /// Contains all group ids of the request.
     DeleteGroups(Vec<Arc<str>>),
@@ -218,55 +222,60 @@ pub(super) enum Trigger {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub(super) enum DeletionStep {
     /// The barriers are being written.
-    Marking(Vec<Barrier>),
+    #[cfg_attr(feature = "serde", serde(rename = "Marking"))]
+    WritingBarriers(Vec<Barrier>),
     /// The plugin calls are in flight.
     Calling {
-        groups: Vec<Deleting>,
-        /// How many of `groups` are [`Progress::Called`].
+        groups: Vec<DeletionEntry>,
+        /// How many of `groups` are [`DeleteProgress::InFlight`].
         awaited: usize,
     },
     /// The records with the results of the plugin calls are being written.
-    Finalizing(Vec<Deleting>),
+    Finalizing(Vec<DeletionEntry>),
 }
 
 /// A group in a deletion whose barrier is committed.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-pub(super) struct Deleting {
+#[cfg_attr(feature = "serde", serde(rename = "Deleting"))]
+pub(super) struct DeletionEntry {
     pub(super) group_id: Arc<str>,
-    pub(super) progress: Progress,
+    pub(super) progress: DeleteProgress,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-pub(super) enum Progress {
+#[cfg_attr(feature = "serde", serde(rename = "Progress"))]
+pub(super) enum DeleteProgress {
     /// The call is in flight.
-    Called,
+    #[cfg_attr(feature = "serde", serde(rename = "Called"))]
+    InFlight,
     /// The plugin deleted the description. The final record is not written yet.
     Deleted,
     /// The plugin failed.
     Failed,
     /// The plugin deleted the description, and then another operation locked the group. That
     /// operation's record takes precedence.
-    Overtaken,
+    #[cfg_attr(feature = "serde", serde(rename = "Overtaken"))]
+    Superseded,
     /// The plugin was not called: the shard was unloaded first.
-    Uncalled,
+    #[cfg_attr(feature = "serde", serde(rename = "Uncalled"))]
+    Cancelled,
 }
 
 impl Operation {
     /// The groups that the operation keeps locked after its effects are polled.
     pub(super) fn locked_groups(&self) -> Vec<Arc<str>> {
         match &self.kind {
-            Kind::Push(Push { step: PushStep::Recording(_), .. }) | Kind::MarkUncertain(_) => {
-                Vec::new()
-            }
-            Kind::Push(Push { group_id, .. }) => [group_id.clone()].into(),
-            Kind::Deletion(deletion) => match &deletion.step {
-                DeletionStep::Marking(barriers) => {
+            OperationKind::Push(Push { step: PushStep::Recording(_), .. })
+            | OperationKind::MarkUncertain(_) => Vec::new(),
+            OperationKind::Push(Push { group_id, .. }) => [group_id.clone()].into(),
+            OperationKind::Deletion(deletion) => match &deletion.step {
+                DeletionStep::WritingBarriers(barriers) => {
                     barriers.iter().map(|it| it.group_id().clone()).collect()
                 }
                 DeletionStep::Calling { groups, .. } => {
-                    ids_with_progress(groups, Progress::Called).cloned().collect()
+                    ids_with_progress(groups, DeleteProgress::InFlight).cloned().collect()
                 }
                 DeletionStep::Finalizing(_) => Vec::new(),
             },
@@ -276,12 +285,12 @@ impl Operation {
     /// The groups for which the operation is writing its final record.
     pub(super) fn finalizing_groups(&self) -> impl Iterator<Item = &Arc<str>> {
         let (pushed, deleted) = match &self.kind {
-            Kind::Push(Push { group_id, step: PushStep::Recording(_), .. }) => {
+            OperationKind::Push(Push { group_id, step: PushStep::Recording(_), .. }) => {
                 (Some(group_id), None)
             }
-            Kind::Deletion(Deletion { step: DeletionStep::Finalizing(groups), .. }) => {
-                (None, Some(ids_with_progress(groups, Progress::Deleted)))
-            }
+            OperationKind::Deletion(Deletion {
+                step: DeletionStep::Finalizing(groups), ..
+            }) => (None, Some(ids_with_progress(groups, DeleteProgress::Deleted))),
             _ => (None, None),
         };
         pushed.into_iter().chain(deleted.into_iter().flatten())
@@ -290,10 +299,11 @@ impl Operation {
     /// The number of plugin calls that the operation waits for.
     pub(super) fn awaited_calls(&self) -> usize {
         match &self.kind {
-            Kind::Push(push) => usize::from(push.step == PushStep::Calling),
-            Kind::Deletion(Deletion { step: DeletionStep::Calling { awaited, .. }, .. }) => {
-                *awaited
-            }
+            OperationKind::Push(push) => usize::from(push.step == PushStep::Calling),
+            OperationKind::Deletion(Deletion {
+                step: DeletionStep::Calling { awaited, .. },
+                ..
+            }) => *awaited,
             _ => 0,
         }
     }
@@ -301,10 +311,11 @@ impl Operation {
     /// Whether the operation waits for the plugin call for the group at `index`.
     pub(super) fn awaits(&self, index: usize) -> bool {
         match &self.kind {
-            Kind::Push(push) => index == 0 && push.step == PushStep::Calling,
-            Kind::Deletion(Deletion { step: DeletionStep::Calling { groups, .. }, .. }) => {
-                groups.get(index).is_some_and(|it| it.progress == Progress::Called)
-            }
+            OperationKind::Push(push) => index == 0 && push.step == PushStep::Calling,
+            OperationKind::Deletion(Deletion {
+                step: DeletionStep::Calling { groups, .. },
+                ..
+            }) => groups.get(index).is_some_and(|it| it.progress == DeleteProgress::InFlight),
             _ => false,
         }
     }
@@ -315,50 +326,62 @@ impl Operation {
         expected_group: &Arc<str>,
         expected_epoch: TopologyEpoch,
     ) -> bool {
-        matches!(&self.kind, Kind::Push(Push { group_id, epoch, step: PushStep::Calling })
+        matches!(&self.kind, OperationKind::Push(Push { group_id, epoch, step: PushStep::Calling })
             if group_id == expected_group && *epoch == expected_epoch)
     }
 
     /// Whether the operation is calling the plugin to delete, and has this group at `index`.
     pub(super) fn awaits_delete(&self, expected_group: &Arc<str>, index: usize) -> bool {
-        matches!(&self.kind, Kind::Deletion(Deletion { step: DeletionStep::Calling { groups, .. }, .. })
+        matches!(&self.kind,
+            OperationKind::Deletion(Deletion { step: DeletionStep::Calling { groups, .. }, .. })
             if groups.get(index).is_some_and(|it| it.group_id == *expected_group))
     }
 
     /// The groups that the operation has unlocked early, each with its index.
     pub(super) fn unlocked_early(&self) -> impl Iterator<Item = (usize, &Arc<str>)> {
         let groups = match &self.kind {
-            Kind::Deletion(Deletion { step: DeletionStep::Calling { groups, .. }, .. }) => {
-                &**groups
-            }
+            OperationKind::Deletion(Deletion {
+                step: DeletionStep::Calling { groups, .. },
+                ..
+            }) => &**groups,
             _ => &[],
         };
         let unlocked_early =
-            groups.iter().enumerate().filter(|(_, it)| it.progress == Progress::Deleted);
+            groups.iter().enumerate().filter(|(_, it)| it.progress == DeleteProgress::Deleted);
         unlocked_early.map(|(index, it)| (index, &it.group_id))
     }
 
     /// Whether the operation's fields are consistent. A deserialized operation may not be.
     pub(super) fn is_consistent(&self) -> bool {
         match &self.kind {
-            Kind::Push(Push { group_id, step: PushStep::Marking(barrier), .. }) => {
-                barrier.group_id() == group_id
+            OperationKind::Push(Push {
+                group_id, step: PushStep::WritingBarrier(barrier), ..
+            }) => barrier.group_id() == group_id,
+            OperationKind::Deletion(Deletion {
+                step: DeletionStep::Calling { groups, awaited },
+                ..
+            }) => {
+                *awaited > 0
+                    && ids_with_progress(groups, DeleteProgress::InFlight).count() == *awaited
             }
-            Kind::Deletion(Deletion {
-                step: DeletionStep::Calling { groups, awaited }, ..
-            }) => *awaited > 0 && ids_with_progress(groups, Progress::Called).count() == *awaited,
             _ => true,
         }
     }
 
     /// Whether the operation is a cleanup cycle.
     pub(super) const fn is_cleanup(&self) -> bool {
-        matches!(&self.kind, Kind::Deletion(Deletion { trigger: Trigger::Cleanup, .. }))
+        matches!(
+            &self.kind,
+            OperationKind::Deletion(Deletion { trigger: DeletionTrigger::Cleanup, .. })
+        )
     }
 }
 
 /// The ids of the groups of a deletion that have this `progress`.
-fn ids_with_progress(groups: &[Deleting], progress: Progress) -> impl Iterator<Item = &Arc<str>> {
+fn ids_with_progress(
+    groups: &[DeletionEntry],
+    progress: DeleteProgress,
+) -> impl Iterator<Item = &Arc<str>> {
     groups.iter().filter(move |it| it.progress == progress).map(|it| &it.group_id)
 }
 
@@ -404,17 +427,17 @@ impl TopologyManager {
         let Some(entry) = self.operations.remove(&operation) else {
             return;
         };
-        let (locked_groups, is_lost) = (entry.locked_groups(), entry.is_lost);
+        let (locked_groups, is_shard_unloaded) = (entry.locked_groups(), entry.is_shard_unloaded);
         let next = match entry.kind {
-            Kind::MarkUncertain(_) => None,
-            Kind::Push(push) => {
-                self.on_push_written(operation, push, result, groups, random, now).map(Kind::Push)
-            }
-            Kind::Deletion(deletion) => self
+            OperationKind::MarkUncertain(_) => None,
+            OperationKind::Push(push) => self
+                .on_push_written(operation, push, result, groups, random, now)
+                .map(OperationKind::Push),
+            OperationKind::Deletion(deletion) => self
                 .on_deletion_written(operation, deletion, result, groups, random, now)
-                .map(Kind::Deletion),
+                .map(OperationKind::Deletion),
         };
-        let next = next.map(|kind| Operation { kind, is_lost });
+        let next = next.map(|kind| Operation { kind, is_shard_unloaded });
         self.advance(operation, next, &locked_groups);
     }
 
@@ -473,48 +496,63 @@ impl TopologyManager {
             return;
         };
         let id = call.operation;
-        let Some(Operation { kind, is_lost }) = self.operations.remove(&id) else {
+        let Some(Operation { kind, is_shard_unloaded }) = self.operations.remove(&id) else {
             return;
         };
         match kind {
-            Kind::Push(push) => {
+            OperationKind::Push(push) => {
                 let outcome = ending.of_set();
                 self.counters.record_set(&outcome);
-                if is_lost {
+                if is_shard_unloaded {
                     self.respond_to_unloaded_push(id, outcome);
                 } else {
                     let group_id = push.group_id.clone();
                     let next = self.on_set_result(id, push, outcome, groups, random, now);
-                    let next = next.map(|push| Operation { kind: Kind::Push(push), is_lost });
+                    let next = next.map(|push| Operation {
+                        kind: OperationKind::Push(push),
+                        is_shard_unloaded,
+                    });
                     self.advance(id, next, &[group_id]);
                 }
             }
-            Kind::Deletion(deletion) => {
+            OperationKind::Deletion(deletion) => {
                 self.counters.record_delete(ending.is_done());
-                let progress = if ending.is_done() { Progress::Deleted } else { Progress::Failed };
+                let progress =
+                    if ending.is_done() { DeleteProgress::Deleted } else { DeleteProgress::Failed };
                 match self.on_delete_result(id, deletion, call.index, progress) {
                     Deletion {
                         trigger,
-                        step: DeletionStep::Calling { groups: called, awaited: 0 },
+                        step: DeletionStep::Calling { groups: called_groups, awaited: 0 },
                     } => {
-                        if is_lost {
-                            self.end_deletion(id, trigger, &called);
+                        if is_shard_unloaded {
+                            self.end_deletion(id, trigger, &called_groups);
                         } else {
-                            let next =
-                                self.on_all_deletes_ended(id, trigger, called, groups, random, now);
-                            let next =
-                                next.map(|it| Operation { kind: Kind::Deletion(it), is_lost });
+                            let next = self.on_all_deletes_ended(
+                                id,
+                                trigger,
+                                called_groups,
+                                groups,
+                                random,
+                                now,
+                            );
+                            let next = next.map(|it| Operation {
+                                kind: OperationKind::Deletion(it),
+                                is_shard_unloaded,
+                            });
                             self.advance(id, next, &[]);
                         }
                     }
                     deletion => {
-                        let operation = Operation { kind: Kind::Deletion(deletion), is_lost };
+                        let operation = Operation {
+                            kind: OperationKind::Deletion(deletion),
+                            is_shard_unloaded,
+                        };
                         self.operations.insert(id, operation);
                     }
                 }
             }
             // `MarkUncertain` makes no plugin call.
-            Kind::MarkUncertain(_) => {}
+            OperationKind::MarkUncertain(_) => {}
         }
     }
 

@@ -295,8 +295,8 @@ impl<D> InMemoryPlugin<D> {
 
     /// Returns the group's description, if it is for this topology epoch. O(1).
     pub fn get(&self, group_id: &str, epoch: TopologyEpoch) -> Option<&D> {
-        let (held, description) = self.groups.get(group_id)?.description.as_ref()?;
-        (*held == epoch).then_some(description)
+        let (stored_epoch, description) = self.groups.get(group_id)?.description.as_ref()?;
+        (*stored_epoch == epoch).then_some(description)
     }
 
     /// The epoch of the stored description. O(1).

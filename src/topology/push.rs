@@ -11,7 +11,7 @@ use thiserror::Error;
 use super::backoff::Backoff;
 use super::manager::TopologyManager;
 use super::operation::{
-    Atomicity, BeliefWrite, Kind, OperationId, Push, PushStep, TopologyEffect, answered,
+    Atomicity, BeliefWrite, OperationId, OperationKind, Push, PushStep, TopologyEffect, answered,
 };
 use super::plugin::{Barrier, SetOutcome};
 use super::stored_epoch::{
@@ -243,7 +243,10 @@ impl TopologyManager {
         match self.validate_push(request, groups, now) {
             Ok(ValidatedPush { epoch, step, beliefs }) => {
                 let group_id = request.group_id.into();
-                self.begin_operation(operation, Kind::Push(Push { group_id, epoch, step }));
+                self.begin_operation(
+                    operation,
+                    OperationKind::Push(Push { group_id, epoch, step }),
+                );
                 self.write(operation, Atomicity::Atomic, beliefs);
             }
             Err(error) => {
@@ -293,7 +296,7 @@ impl TopologyManager {
                 beliefs.push(BeliefWrite { group_id: group_id.clone(), belief });
             }
         }
-        Ok(ValidatedPush { epoch, step: PushStep::Marking(Barrier::new(group_id)), beliefs })
+        Ok(ValidatedPush { epoch, step: PushStep::WritingBarrier(Barrier::new(group_id)), beliefs })
     }
 
     /// Continues a push after its `Write` or `AwaitCommit` effect has completed.
@@ -308,7 +311,7 @@ impl TopologyManager {
     ) -> Option<Push> {
         let Push { group_id, epoch, step } = push;
         match (step, result) {
-            (PushStep::Marking(barrier), Ok(())) => {
+            (PushStep::WritingBarrier(barrier), Ok(())) => {
                 let token = self.register_call(id, 0, now);
                 let call = barrier.committed().set(epoch, token);
                 self.emit(TopologyEffect::Set { operation: id, call });
@@ -317,7 +320,7 @@ impl TopologyManager {
             (PushStep::Calling, _) => {
                 return Some(Push { group_id, epoch, step: PushStep::Calling });
             }
-            (PushStep::Marking(_) | PushStep::Confirming, Err(error)) => {
+            (PushStep::WritingBarrier(_) | PushStep::Confirming, Err(error)) => {
                 self.fail_push(id, answered(error));
             }
             (PushStep::Confirming, Ok(())) => {

@@ -3,7 +3,7 @@
 use alloc::sync::Arc;
 
 use super::manager::TopologyManager;
-use super::operation::{Atomicity, BeliefWrite, Kind};
+use super::operation::{Atomicity, BeliefWrite, OperationKind};
 use super::stored_epoch::{Belief, Groups, StoredEpoch, TopologyEpoch};
 use crate::error_code::ErrorCode;
 use crate::random::Random;
@@ -30,7 +30,7 @@ pub struct Heartbeat<'a> {
 }
 
 impl Heartbeat<'_> {
-    const FIRST_VERSION: i16 = 1;
+    const MIN_VERSION: i16 = 1;
     const STALE_TOPOLOGY: i8 = 0;
 
     /// Returns the topology epoch whose description may be requested from the member. Request it
@@ -40,7 +40,7 @@ impl Heartbeat<'_> {
     /// If the epochs in this `Heartbeat` are outdated, the result may be one redundant push.
     #[inline]
     pub fn wanted(&self) -> Option<TopologyEpoch> {
-        if self.version < Self::FIRST_VERSION || self.member_epoch < 0 || !self.error.is_none() {
+        if self.version < Self::MIN_VERSION || self.member_epoch < 0 || !self.error.is_none() {
             return None;
         }
         let current = self.current?;
@@ -216,7 +216,7 @@ impl TopologyManager {
             let group_id: Arc<str> = group_id.into();
             let belief = Belief { stored: StoredEpoch::Uncertain, ..group.belief };
             let operation = self.next_operation_id();
-            self.begin_operation(operation, Kind::MarkUncertain(group_id.clone()));
+            self.begin_operation(operation, OperationKind::MarkUncertain(group_id.clone()));
             self.write(operation, Atomicity::Atomic, [BeliefWrite { group_id, belief }].into());
         }
         ending.status()

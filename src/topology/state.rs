@@ -298,7 +298,7 @@ impl TopologyManager {
         import_windows(&mut manager.conversion_backoff, &state.conversion_windows);
         manager.cleanup_candidates.extend(state.uncleaned.iter().cloned());
         for (id, operation) in &state.operations {
-            if !operation.is_lost {
+            if !operation.is_shard_unloaded {
                 manager
                     .locks
                     .extend(operation.locked_groups().into_iter().map(|group_id| (group_id, *id)));
@@ -349,7 +349,7 @@ impl TopologyState {
         if self.shard.is_some() {
             return Ok(());
         }
-        let has_operations = self.operations.iter().any(|(_, it)| !it.is_lost);
+        let has_operations = self.operations.iter().any(|(_, it)| !it.is_shard_unloaded);
         for (list, has_entries) in [
             ("push windows", !self.push_windows.is_empty()),
             ("conversion windows", !self.conversion_windows.is_empty()),
@@ -372,16 +372,16 @@ impl TopologyState {
             return Err(TopologyStateError::Operation(*id));
         }
         let mut locked_groups = BTreeSet::new();
-        for (_, operation) in self.operations.iter().filter(|(_, it)| !it.is_lost) {
+        for (_, operation) in self.operations.iter().filter(|(_, it)| !it.is_shard_unloaded) {
             for group_id in operation.locked_groups() {
                 if !locked_groups.insert(group_id.clone()) {
                     return Err(TopologyStateError::TwoOperations(group_id));
                 }
             }
         }
-        for (_, operation) in self.operations.iter().filter(|(_, it)| !it.is_lost) {
+        for (_, operation) in self.operations.iter().filter(|(_, it)| !it.is_shard_unloaded) {
             for (_, group_id) in operation.unlocked_early() {
-                // `unlocked_early` omits overtaken groups, since the operation no longer writes
+                // `unlocked_early` omits superseded groups, since the operation no longer writes
                 // their records.
                 if !locked_groups.insert(group_id.clone()) {
                     return Err(TopologyStateError::TwoOperations(group_id.clone()));
@@ -389,7 +389,7 @@ impl TopologyState {
             }
         }
         for (id, operation) in &self.operations {
-            let is_cycle = operation.is_cleanup() && !operation.is_lost;
+            let is_cycle = operation.is_cleanup() && !operation.is_shard_unloaded;
             if is_cycle != (self.cycle == Some(*id)) {
                 return Err(TopologyStateError::Cycle(*id));
             }
@@ -422,7 +422,7 @@ impl TopologyState {
         for (id, operation) in &self.operations {
             let first = calls.partition_point(|call| call.0 < *id);
             let calls = calls.partition_point(|call| call.0 <= *id) - first;
-            if calls != operation.awaited_calls() || (operation.is_lost && calls == 0) {
+            if calls != operation.awaited_calls() || (operation.is_shard_unloaded && calls == 0) {
                 return Err(TopologyStateError::Calls(*id));
             }
         }

@@ -15,11 +15,14 @@ use crate::error_code::ErrorCode;
 use crate::time::Timestamp;
 use crate::topic::TopicPartition;
 
-/// The initial and the maximum retry backoff, in milliseconds. The backoff doubles each time.
-const BACKOFF_MS: (i64, i64) = (50, 1_000);
+/// The initial retry backoff, in milliseconds. The backoff doubles each time.
+const INITIAL_BACKOFF_MS: i64 = 50;
+
+/// The maximum retry backoff, in milliseconds.
+const MAX_BACKOFF_MS: i64 = 1_000;
 
 /// The number of marker retries without a backoff, per partition of the transaction.
-const IMMEDIATE_RETRIES: usize = 16;
+const IMMEDIATE_RETRIES_PER_PARTITION: usize = 16;
 
 /// A transaction in `PrepareCommit` or `PrepareAbort` that is being completed.
 #[derive(Clone, Debug)]
@@ -28,7 +31,7 @@ pub(super) struct Completion {
     /// When the `PrepareCommit` or `PrepareAbort` record was committed. The completion record
     /// (`CompleteCommit` or `CompleteAbort`) gets this timestamp.
     decision_time: Timestamp,
-    acked: AckedMarkers,
+    acked_markers: AckedMarkers,
     /// Partitions whose marker is sent again after the backoff.
     delayed_markers: Vec<TopicPartition>,
     immediate_retries_left: usize,
@@ -36,11 +39,11 @@ pub(super) struct Completion {
     has_failed_write: bool,
     is_backing_off: bool,
     backoff_ms: i64,
-    step: Step,
+    step: CompletionStep,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Step {
+enum CompletionStep {
     /// Some partitions have not acknowledged their marker yet.
     SendingMarkers,
     /// The completion record is being written.
@@ -75,9 +78,11 @@ impl AckedMarkers {
         }
         self.0.insert(index);
         if self.0.len() * Self::COMPACTION_RATIO >= list.len() {
-            let mut acked = core::mem::take(&mut self.0).into_iter().peekable();
+            let mut acked_markers = core::mem::take(&mut self.0).into_iter().peekable();
             let mut indexes = 0..;
-            list.retain(|_| indexes.next().and_then(|index| acked.next_if_eq(&index)).is_none());
+            list.retain(|_| {
+                indexes.next().and_then(|index| acked_markers.next_if_eq(&index)).is_none()
+            });
         }
     }
 }
@@ -129,13 +134,13 @@ impl TransactionCoordinator {
         let completion = self.completions.insert(Completion {
             id,
             decision_time: env.time,
-            acked: AckedMarkers::default(),
+            acked_markers: AckedMarkers::default(),
             delayed_markers: Vec::new(),
-            immediate_retries_left: partitions.saturating_mul(IMMEDIATE_RETRIES),
+            immediate_retries_left: partitions.saturating_mul(IMMEDIATE_RETRIES_PER_PARTITION),
             has_failed_write: false,
             is_backing_off: false,
-            backoff_ms: BACKOFF_MS.0,
-            step: Step::SendingMarkers,
+            backoff_ms: INITIAL_BACKOFF_MS,
+            step: CompletionStep::SendingMarkers,
         });
         if partitions == 0 {
             self.on_all_markers_written(completion, env);
@@ -179,13 +184,15 @@ impl TransactionCoordinator {
         let Some(completion) = self.completions.get_mut(mark.0) else { return };
         let Some(metadata) = self.ids.get_mut(completion.id) else { return };
         let (transactional_id, partitions) = (&*metadata.id, &mut metadata.entry.partitions);
-        let acked = &mut completion.acked;
+        let acked_markers = &mut completion.acked_markers;
         let (mut retries, mut needs_backoff) = (Vec::new(), false);
         for (topic, partition, outcome) in outcomes {
-            let Some(index) = acked.find_missing(partitions, topic, partition) else { continue };
+            let Some(index) = acked_markers.find_missing(partitions, topic, partition) else {
+                continue;
+            };
             match marker_action(outcome) {
                 MarkerAction::Done => {
-                    acked.insert(partitions, index);
+                    acked_markers.insert(partitions, index);
                     continue;
                 }
                 MarkerAction::Retry => {}
@@ -196,12 +203,12 @@ impl TransactionCoordinator {
                 }
                 MarkerAction::Fenced => {
                     warn!(transactional_id, topic, partition, "coordinator fenced");
-                    completion.step = Step::Fenced;
+                    completion.step = CompletionStep::Fenced;
                 }
             }
             retries.extend(partitions.get(index).cloned());
         }
-        if completion.step == Step::Fenced {
+        if completion.step == CompletionStep::Fenced {
             return;
         }
         if partitions.is_empty() {
@@ -210,7 +217,8 @@ impl TransactionCoordinator {
         // A partition that was listed twice is retried once, or not at all if either result was a
         // success.
         sort_partitions(&mut retries);
-        retries.retain(|it| acked.find_missing(partitions, &it.topic, it.partition).is_some());
+        retries
+            .retain(|it| acked_markers.find_missing(partitions, &it.topic, it.partition).is_some());
         match completion.immediate_retries_left.checked_sub(retries.len()) {
             _ if retries.is_empty() => {}
             Some(left) if !needs_backoff => {
@@ -227,8 +235,8 @@ impl TransactionCoordinator {
     /// Writes the completion record, once every partition has the marker.
     fn on_all_markers_written(&mut self, completion: Key, env: &TransactionEnv<'_>) {
         let Some(it) = self.completions.get_mut(completion) else { return };
-        if it.step == Step::SendingMarkers {
-            it.step = Step::WritingRecord;
+        if it.step == CompletionStep::SendingMarkers {
+            it.step = CompletionStep::WritingRecord;
             self.write_completion_record(completion, env);
         }
     }
@@ -269,7 +277,7 @@ impl TransactionCoordinator {
             return;
         }
         self.deadlines.retries.insert((env.now.saturating_add(it.backoff_ms), completion));
-        it.backoff_ms = (it.backoff_ms * 2).min(BACKOFF_MS.1);
+        it.backoff_ms = (it.backoff_ms * 2).min(MAX_BACKOFF_MS);
     }
 
     /// Retries the delayed markers and the failed completion record after the backoff.

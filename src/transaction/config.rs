@@ -2,7 +2,7 @@
 
 use thiserror::Error;
 
-use super::entry::{NO_EPOCH, NONE};
+use super::entry::{NO_EPOCH, NO_PRODUCER_ID};
 use super::request::{InitProducerId, TransactionError};
 use crate::codec::SHORT_STRING_MAX;
 
@@ -180,7 +180,7 @@ impl TransactionConfig {
     pub const fn check(&self, request: &InitProducerId<'_>) -> Result<(), TransactionError> {
         let InitProducerId { timeout_ms, enable_two_phase_commit, expected, .. } = *request;
         if let Some(received) = expected
-            && (received.id == NONE || received.epoch == NO_EPOCH)
+            && (received.id == NO_PRODUCER_ID || received.epoch == NO_EPOCH)
         {
             return Err(TransactionError::HalfProducer { received });
         }

@@ -68,7 +68,7 @@ pub struct TransactionCoordinator {
     pub(super) ids: Registry<TransactionMetadata>,
     pub(super) writes: GenerationalSlab<Write>,
     /// Appended writes by the offset of their last record.
-    pub(super) uncommitted: BinaryHeap<Reverse<(i64, Key)>>,
+    pub(super) uncommitted_writes: BinaryHeap<Reverse<(i64, Key)>>,
     pub(super) completions: GenerationalSlab<Completion>,
     pub(super) deadlines: Deadlines,
     pub(super) expiration_order: ExpirationOrder,
@@ -78,7 +78,7 @@ pub struct TransactionCoordinator {
     /// Interns the topic names of replayed records, so that entries share them.
     pub(super) topic_names: HashSet<TopicName, FixedState>,
     /// Reused for the key and the value of each record.
-    pub(super) buffers: (Vec<u8>, Vec<u8>),
+    pub(super) record_buffers: (Vec<u8>, Vec<u8>),
     pub(super) list_pool: ListPool,
 }
 
@@ -98,13 +98,13 @@ impl TransactionCoordinator {
             loaded_end_offset: None,
             high_watermark: 0,
             writes: GenerationalSlab::new(),
-            uncommitted: BinaryHeap::new(),
+            uncommitted_writes: BinaryHeap::new(),
             completions: GenerationalSlab::new(),
             deadlines: Deadlines::new(),
             effects: VecDeque::new(),
             counters: TransactionCounters::default(),
             usage: Usage::default(),
-            buffers: (Vec::new(), Vec::new()),
+            record_buffers: (Vec::new(), Vec::new()),
             list_pool: ListPool::default(),
         }
     }
@@ -214,9 +214,9 @@ impl TransactionCoordinator {
         } else if metadata.has_failed_fence {
             // Fencing bumped the epoch in memory, but its write failed, so the log still has the
             // previous epoch. A request with the logged epoch may retry the abort.
-            let logged =
+            let logged_producer =
                 ProducerKey::new(values.producer_id, values.producer_epoch.saturating_sub(1));
-            init.expected = init.expected.filter(|&expected| expected != logged);
+            init.expected = init.expected.filter(|&expected| expected != logged_producer);
         }
         match decide_init(&metadata.entry, metadata.pending_state.is_some(), &init, env)? {
             TransactionDecision::Write(change) => {

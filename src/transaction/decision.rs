@@ -8,8 +8,8 @@
 use alloc::vec::Vec;
 
 use super::entry::{
-    EntryChange, MAX_CLIENT_EPOCH, NO_EPOCH, NONE, PartitionChange, ProducerKey, TransactionEntry,
-    TransactionState, TransactionValues,
+    EntryChange, MAX_CLIENT_EPOCH, NO_EPOCH, NO_PRODUCER_ID, NO_TIMESTAMP, PartitionChange,
+    ProducerKey, TransactionEntry, TransactionState, TransactionValues,
 };
 use super::request::{
     AddPartitions, EndTransaction, InitProducerId, TopicPartitions, TransactionEnv,
@@ -84,14 +84,14 @@ pub fn decide_init(
     }
 
     // The previous epoch, by which this request is recognized if the client retries it.
-    let last = match request.expected {
+    let last_producer_epoch = match request.expected {
         None => NO_EPOCH,
         Some(expected) if expected.epoch == current.producer_epoch || is_new => {
             current.producer_epoch
         }
         // A retry gets the same response. Deviation: at `MAX_CLIENT_EPOCH` too, where Kafka
         // returns UNKNOWN_SERVER_ERROR, which is fatal for the client.
-        Some(expected) if expected.epoch == last_epoch(current) => {
+        Some(expected) if expected.epoch == retry_epoch(current) => {
             let values = TransactionValues {
                 last_producer_epoch: expected.epoch,
                 ..values_after_init(current, request, env.time)
@@ -100,7 +100,7 @@ pub fn decide_init(
         }
         Some(expected) => return Err(fenced(expected)),
     };
-    let producer = if current.is_exhausted() {
+    let producer = if current.is_epoch_exhausted() {
         ProducerKey::new(env.take_producer_id()?, 0)
     } else {
         ProducerKey::new(current.producer_id, current.producer_epoch + 1)
@@ -108,7 +108,7 @@ pub fn decide_init(
     let values = TransactionValues {
         producer_id: producer.id,
         producer_epoch: producer.epoch,
-        last_producer_epoch: last,
+        last_producer_epoch,
         ..values_after_init(current, request, env.time)
     };
     let mut change = change(current, values, PartitionChange::Clear);
@@ -126,13 +126,13 @@ pub fn decide_init(
 /// Deviation: the log does not store this epoch, so Kafka fences such a producer after a load. This
 /// function derives the epoch from the record where possible: after a commit or abort that bumped
 /// the epoch, and after a change of the producer id.
-const fn last_epoch(values: &TransactionValues) -> i16 {
+const fn retry_epoch(values: &TransactionValues) -> i16 {
     let previous = values.previous_producer_id;
     let is_complete =
         matches!(values.state, TransactionState::CompleteCommit | TransactionState::CompleteAbort);
     match values.producer_epoch {
         _ if values.last_producer_epoch != NO_EPOCH => values.last_producer_epoch,
-        0 if previous != NONE && previous != values.producer_id => MAX_CLIENT_EPOCH,
+        0 if previous != NO_PRODUCER_ID && previous != values.producer_id => MAX_CLIENT_EPOCH,
         epoch @ 1..=MAX_CLIENT_EPOCH if is_complete && values.client_version.raises_epoch() => {
             epoch - 1
         }
@@ -149,7 +149,7 @@ const fn values_after_init(
     TransactionValues {
         timeout_ms: request.timeout(),
         state: TransactionState::Empty,
-        started: Timestamp::from_millis(NONE),
+        started: Timestamp::from_millis(NO_TIMESTAMP),
         updated: now,
         ..*current
     }
@@ -264,7 +264,7 @@ pub fn decide_end(
     match (state, request.commit) {
         (TransactionState::Ongoing, _) => {
             let values = TransactionValues {
-                next_producer_id: NONE,
+                next_producer_id: NO_PRODUCER_ID,
                 state: prepare_state(request.commit),
                 updated: env.time,
                 client_version: TransactionVersion::V0,
@@ -323,15 +323,17 @@ fn decide_end_with_new_epoch(
 
     match (state, request.commit) {
         (Ongoing, commit) => {
-            let values = prepared_with_bump(current, prepare_state(commit), env)?;
+            let values = prepare_with_epoch_bump(current, prepare_state(commit), env)?;
             Ok(TransactionDecision::Write(change(current, values, PartitionChange::Keep)))
         }
         // An abort of a transaction without partitions. The client cannot know whether a partition
         // was added, so the abort succeeds and bumps the epoch.
         (Empty | CompleteCommit | CompleteAbort, false) if is_current => {
             let started = env.time;
-            let values =
-                TransactionValues { started, ..prepared_with_bump(current, PrepareAbort, env)? };
+            let values = TransactionValues {
+                started,
+                ..prepare_with_epoch_bump(current, PrepareAbort, env)?
+            };
             Ok(TransactionDecision::Write(change(current, values, PartitionChange::Keep)))
         }
         (PrepareCommit, true) | (PrepareAbort, false) => Err(TransactionError::Concurrent),
@@ -350,12 +352,13 @@ fn decide_end_with_new_epoch(
 }
 
 /// Returns the values of a prepared transaction, with a bumped epoch.
-fn prepared_with_bump(
+fn prepare_with_epoch_bump(
     current: &TransactionValues,
     state: TransactionState,
     env: &mut TransactionEnv<'_>,
 ) -> Result<TransactionValues, TransactionError> {
-    let next_producer_id = if current.is_exhausted() { env.take_producer_id()? } else { NONE };
+    let next_producer_id =
+        if current.is_epoch_exhausted() { env.take_producer_id()? } else { NO_PRODUCER_ID };
     Ok(TransactionValues {
         next_producer_id,
         producer_epoch: current.producer_epoch.saturating_add(1),
@@ -385,11 +388,11 @@ pub fn decide_abort(
     let current = &entry.values;
     let state = TransactionState::PrepareAbort;
     let values = if env.transaction_version.raises_epoch() {
-        prepared_with_bump(current, state, env)?
+        prepare_with_epoch_bump(current, state, env)?
     } else {
         let bump = i16::from(!has_failed_fence);
         TransactionValues {
-            next_producer_id: NONE,
+            next_producer_id: NO_PRODUCER_ID,
             producer_epoch: current.producer_epoch.saturating_add(bump),
             last_producer_epoch: NO_EPOCH,
             state,
@@ -414,13 +417,14 @@ pub fn decide_completion(entry: &TransactionEntry, now: Timestamp) -> EntryChang
         TransactionState::PrepareCommit => TransactionState::CompleteCommit,
         _ => TransactionState::CompleteAbort,
     };
-    let is_rotated = current.client_version.raises_epoch() && current.next_producer_id != NONE;
+    let is_rotated =
+        current.client_version.raises_epoch() && current.next_producer_id != NO_PRODUCER_ID;
     let producer =
         if is_rotated { ProducerKey::new(current.next_producer_id, 0) } else { current.producer() };
     let values = TransactionValues {
         producer_id: producer.id,
         producer_epoch: producer.epoch,
-        next_producer_id: NONE,
+        next_producer_id: NO_PRODUCER_ID,
         state,
         updated: now,
         ..*current

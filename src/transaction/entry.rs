@@ -9,8 +9,11 @@ use crate::time::Timestamp;
 use crate::topic::{TopicName, TopicPartition};
 use crate::transaction_version::TransactionVersion;
 
-/// The sentinel for no producer id, or no timestamp.
-pub(super) const NONE: i64 = -1;
+/// The sentinel for no producer id.
+pub(super) const NO_PRODUCER_ID: i64 = -1;
+
+/// The sentinel for no timestamp.
+pub(super) const NO_TIMESTAMP: i64 = -1;
 
 /// The sentinel for no producer epoch.
 pub(super) const NO_EPOCH: i16 = -1;
@@ -162,7 +165,7 @@ pub struct TransactionValues {
 
 impl Default for EntryChange {
     fn default() -> Self {
-        let values = TransactionValues::new(NONE, 0, Timestamp::default());
+        let values = TransactionValues::new(NO_PRODUCER_ID, 0, Timestamp::default());
         Self { values, partitions: PartitionChange::Keep }
     }
 }
@@ -172,13 +175,13 @@ impl TransactionValues {
     pub const fn new(producer_id: i64, timeout_ms: i32, now: Timestamp) -> Self {
         Self {
             producer_id,
-            previous_producer_id: NONE,
-            next_producer_id: NONE,
+            previous_producer_id: NO_PRODUCER_ID,
+            next_producer_id: NO_PRODUCER_ID,
             producer_epoch: NO_EPOCH,
             last_producer_epoch: NO_EPOCH,
             timeout_ms,
             state: TransactionState::Empty,
-            started: Timestamp::from_millis(NONE),
+            started: Timestamp::from_millis(NO_TIMESTAMP),
             updated: now,
             client_version: TransactionVersion::V0,
         }
@@ -190,7 +193,7 @@ impl TransactionValues {
     }
 
     /// Whether the producer epoch is exhausted, so that the next bump needs a new producer id.
-    pub(super) const fn is_exhausted(&self) -> bool {
+    pub(super) const fn is_epoch_exhausted(&self) -> bool {
         self.producer_epoch >= MAX_CLIENT_EPOCH
     }
 

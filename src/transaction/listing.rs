@@ -120,13 +120,13 @@ impl Inspect<'_> {
 
     /// Aborts all transactions that have timed out.
     pub fn abort_timed_out(&mut self, env: &mut TransactionEnv<'_>) {
-        let open: Vec<u32> = { self.0.ids.iter_mut() }
+        let timed_out: Vec<u32> = { self.0.ids.iter_mut() }
             .filter(|(_, metadata)| {
                 metadata.entry.values.timeout_at().is_some_and(|at| at <= env.time)
             })
             .map(|(id, _)| id)
             .collect();
-        for id in open {
+        for id in timed_out {
             self.0.abort_if_timed_out(id, env);
         }
     }

@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 use thiserror::Error;
 
 use super::entry::{
-    EntryChange, NO_EPOCH, NONE, PartitionChange, TransactionEntry, TransactionState,
+    EntryChange, NO_EPOCH, NO_PRODUCER_ID, PartitionChange, TransactionEntry, TransactionState,
     TransactionValues, is_same_topic, sort_partitions,
 };
 use crate::codec::{
@@ -65,8 +65,8 @@ impl From<Malformed> for TransactionRecordError {
         match malformed {
             Malformed::Truncated { field, .. } => Self::Truncated { field },
             Malformed::NotUtf8 { field } => Self::NotUtf8 { field },
-            Malformed::Overlong { field } => Self::Value { field, value: i64::from(u32::MAX) },
-            Malformed::Length { field, length } => Self::Value { field, value: length },
+            Malformed::VarintTooLong { field } => Self::Value { field, value: i64::from(u32::MAX) },
+            Malformed::InvalidLength { field, length } => Self::Value { field, value: length },
         }
     }
 }
@@ -104,11 +104,11 @@ pub fn encode_transaction_value(
     let values = &change.values;
     let is_flexible = version >= TransactionVersion::V1;
     // The version, producer id, producer epoch and timeout are 16 bytes, written in one append.
-    let start = u128::from(is_flexible) << 112
+    let prefix = u128::from(is_flexible) << 112
         | u128::from(values.producer_id.cast_unsigned()) << 48
         | u128::from(values.producer_epoch.cast_unsigned()) << 32
         | u128::from(values.timeout_ms.cast_unsigned());
-    out.extend_from_slice(&start.to_be_bytes());
+    out.extend_from_slice(&prefix.to_be_bytes());
     out.extend_from_slice(&values.state.number().to_be_bytes());
     let (existing, added) = match &change.partitions {
         PartitionChange::Keep => (entry.partitions.as_slice(), [].as_slice()),
@@ -148,10 +148,10 @@ pub(super) fn batch_bytes_bound(id: &str, partitions: [&[TopicPartition]; 2]) ->
 fn put_tagged_fields(values: &TransactionValues, out: &mut Vec<u8>) {
     let (previous, next) = (values.previous_producer_id, values.next_producer_id);
     let client_version = values.client_version.level();
-    let fields = [previous != NONE, next != NONE, client_version != 0];
+    let fields = [previous != NO_PRODUCER_ID, next != NO_PRODUCER_ID, client_version != 0];
     out.push(fields.into_iter().map(u8::from).sum());
     for (tag, id) in [(PREVIOUS_PRODUCER_ID_TAG, previous), (NEXT_PRODUCER_ID_TAG, next)] {
-        if id != NONE {
+        if id != NO_PRODUCER_ID {
             put_tagged_field(tag, &id.to_be_bytes(), out);
         }
     }
@@ -167,11 +167,11 @@ fn put_partitions<const FLEXIBLE: bool>(
     out: &mut Vec<u8>,
 ) {
     // The topic count precedes the topics, but is known only afterwards.
-    let (start, mut topics) = (out.len(), 0);
-    put_length::<FLEXIBLE>(topics, out);
-    let first = out.len();
+    let (count_start, mut topic_count) = (out.len(), 0);
+    put_length::<FLEXIBLE>(topic_count, out);
+    let count_end = out.len();
     while let Some(topic) = first_topic(existing, added) {
-        topics += 1;
+        topic_count += 1;
         if FLEXIBLE {
             put_compact_string(Some(topic), out);
         } else {
@@ -185,16 +185,16 @@ fn put_partitions<const FLEXIBLE: bool>(
             put_uvarint(0, out);
         }
     }
-    if let (Some([length]), Ok(topics @ ..0x7f), true) =
-        (out.get_mut(start..first), u8::try_from(topics), FLEXIBLE)
+    if let (Some([length]), Ok(topic_count @ ..0x7f), true) =
+        (out.get_mut(count_start..count_end), u8::try_from(topic_count), FLEXIBLE)
     {
-        *length = topics + 1;
+        *length = topic_count + 1;
     } else {
         let end = out.len();
-        put_length::<FLEXIBLE>(topics, out);
+        put_length::<FLEXIBLE>(topic_count, out);
         let length = out.len() - end;
-        out.get_mut(start..).unwrap_or_default().rotate_right(length);
-        out.drain(start + length..first + length);
+        out.get_mut(count_start..).unwrap_or_default().rotate_right(length);
+        out.drain(count_start + length..count_end + length);
     }
 }
 
@@ -274,8 +274,8 @@ pub(super) fn decode_value(
     let started = Timestamp::from_millis(reader.int64("start")?);
     let mut values = TransactionValues {
         producer_id,
-        previous_producer_id: NONE,
-        next_producer_id: NONE,
+        previous_producer_id: NO_PRODUCER_ID,
+        next_producer_id: NO_PRODUCER_ID,
         producer_epoch,
         last_producer_epoch: NO_EPOCH,
         timeout_ms,

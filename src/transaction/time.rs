@@ -19,7 +19,7 @@ use crate::time::{Monotonic, Timestamp};
 pub(super) const NEVER: Monotonic = Monotonic::from_millis(i64::MAX);
 
 /// The maximum number of transactional ids that one call checks for expiration.
-const EXPIRATION_CHUNK: usize = 4_096;
+const MAX_EXPIRATION_CHECKS_PER_CALL: usize = 4_096;
 
 /// The maximum size of a tombstone, excluding its transactional id: versions, lengths, offset and
 /// attributes. It has neither value nor headers.
@@ -264,7 +264,7 @@ impl TransactionCoordinator {
         let cutoff = env.time.saturating_add(self.config.expiration_ms.saturating_neg());
         let (mut expired, mut bytes) = (Vec::new(), BATCH_HEADER_SIZE);
         self.expiration_order.start_expiration(cutoff);
-        for _ in 0..EXPIRATION_CHUNK {
+        for _ in 0..MAX_EXPIRATION_CHECKS_PER_CALL {
             let Some((bucket, id)) = self.expiration_order.next_to_check() else { break };
             let Some(metadata) = self.ids.get_mut(id).filter(|it| it.expiration_bucket == bucket)
             else {

@@ -120,7 +120,7 @@ impl TransactionCoordinator {
     /// Calls `record` with the key and the value of each record of a write. A tombstone has no
     /// value. Call it before the write's result is reported. O(bytes).
     pub fn records(&mut self, write: WriteId, mut record: impl FnMut(&[u8], Option<&[u8]>)) {
-        let (key, value) = &mut self.buffers;
+        let (key, value) = &mut self.record_buffers;
         let put_key = |id: u32, key: &mut Vec<u8>| {
             let metadata = self.ids.get(id)?;
             key.clear();
@@ -170,7 +170,7 @@ impl TransactionCoordinator {
             WriteContent::Change(_) => 1,
             WriteContent::Tombstones(ids) => i64::try_from(ids.len()).unwrap_or(i64::MAX),
         };
-        self.uncommitted.push(Reverse((base_offset.saturating_add(records - 1), write.0)));
+        self.uncommitted_writes.push(Reverse((base_offset.saturating_add(records - 1), write.0)));
         let deadline = env.now.saturating_add(self.config.write_timeout_ms);
         self.deadlines.writes.push_back((deadline, write.0));
         self.committed(self.high_watermark, env);
@@ -188,10 +188,10 @@ impl TransactionCoordinator {
         if self.loaded_end_offset.is_some_and(|end| end <= self.high_watermark) {
             self.loaded(env);
         }
-        while let Some(&Reverse((last_offset, write))) = self.uncommitted.peek()
+        while let Some(&Reverse((last_offset, write))) = self.uncommitted_writes.peek()
             && last_offset < self.high_watermark
         {
-            self.uncommitted.pop();
+            self.uncommitted_writes.pop();
             self.appended(WriteId(write), Ok(()), env);
         }
     }
@@ -349,7 +349,7 @@ impl TransactionCoordinator {
 
     /// Drops all pending writes, and fails their requests with `NOT_COORDINATOR`.
     pub(super) fn fail_pending_writes(&mut self) {
-        self.uncommitted.clear();
+        self.uncommitted_writes.clear();
         for key in self.writes.keys().collect::<Vec<_>>() {
             if let Some(WriteContent::Change(transition)) = self.take_write(key) {
                 self.fail_request(transition.event, transition.request, TransactionError::CLOSED);

@@ -24,7 +24,7 @@ pub fn encode_request(
     out: &mut BytesMut,
 ) -> Result<(), WireError> {
     let (api_key, version) = (header.request_api_key, header.request_api_version);
-    let key = api(api_key)?;
+    let key = parse_api_key(api_key)?;
     header.encode(out, key.request_header_version(version)).map_err(malformed(api_key, version))?;
     validation::encode_request(api_key, version, out, |out, codec_version| {
         if version == codec_version {
@@ -67,12 +67,12 @@ pub(super) fn encode_response_with<E: Display>(
     let falls_back = api_key == ApiKey::ApiVersions as i16 && is_unknown;
     let version = if falls_back { 0 } else { api_version };
     let header = ResponseHeader::default().with_correlation_id(correlation_id);
-    let header_version = api(api_key)?.response_header_version(version);
+    let header_version = parse_api_key(api_key)?.response_header_version(version);
     header.encode(out, header_version).map_err(malformed(api_key, version))?;
     validation::encode_response(api_key, version, out, encode)
 }
 
-fn api(api_key: i16) -> Result<ApiKey, WireError> {
+fn parse_api_key(api_key: i16) -> Result<ApiKey, WireError> {
     ApiKey::try_from(api_key).map_err(|()| WireError::UnsupportedApi { api_key })
 }
 

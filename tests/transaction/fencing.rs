@@ -88,6 +88,18 @@ fn a_retry_gets_the_same_response_after_a_load() {
     }
 }
 
+/// A limit that Kafka shares: the record lacks the previous epoch.
+#[test]
+fn a_retried_epoch_bump_within_one_producer_id_is_fenced_after_a_load() {
+    let [producer, bumped, next] = [7, 8, 9].map(|epoch| ProducerKey::new(500, epoch));
+    let mut host = Host::with_producer("a", producer);
+    assert_eq!(host.init("a", Some(producer)), Some(Ok(Some(bumped))));
+    assert_eq!(host.init("a", Some(producer)), Some(Ok(Some(bumped))), "a retry before the load");
+    host.reload();
+    assert_eq!(host.init("a", Some(producer)), FENCED);
+    assert_eq!(host.init("a", Some(bumped)), Some(Ok(Some(next))));
+}
+
 #[test]
 fn a_fenced_producer_stays_fenced_after_a_load() {
     for producer in [ProducerKey::new(500, 7), EXHAUSTED] {

@@ -2,7 +2,7 @@
 
 use super::cluster::ClusterHandler;
 use super::served_apis;
-use crate::net::server::Peer;
+use crate::net::server::ConnectionState;
 use crate::stats::Stats;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::metadata::MetadataImage as _;
@@ -14,30 +14,30 @@ use kafka_protocol::messages::api_versions_response::ApiVersion;
 use kafka_protocol::messages::{ApiKey, ApiVersionsRequest, ApiVersionsResponse, ResponseKind};
 
 /// The first version with the client software name and version (KIP-511).
-const FIRST_WITH_SOFTWARE: i16 = 3;
+const FIRST_VERSION_WITH_SOFTWARE: i16 = 3;
 /// The first version with the cluster id and node id that the client expects (KIP-1242).
-const FIRST_WITH_INTENDED_NODE: i16 = 5;
+const FIRST_VERSION_WITH_INTENDED_NODE: i16 = 5;
 /// An upper bound on the keys of the APIs that are forwarded.
 const MAX_API_KEY: i16 = 127;
 /// The length to which a client software name or version is truncated in the statistics.
-const MAX_NAME: usize = 64;
+const MAX_SOFTWARE_NAME_LEN: usize = 64;
 
 pub(super) fn handle(
     handler: ClusterHandler<'_>,
     stats: &Stats,
-    peer: &mut Peer,
+    peer: &mut ConnectionState,
     version: i16,
     request: &ApiVersionsRequest,
 ) -> ApiVersionsResponse {
-    let cache = handler.source.cache();
+    let cache = handler.metadata_source.cache();
     let reject = |error: ErrorCode| ApiVersionsResponse::default().with_error_code(error.code());
-    if version >= FIRST_WITH_SOFTWARE {
+    if version >= FIRST_VERSION_WITH_SOFTWARE {
         let (name, software_version) =
             (&request.client_software_name, &request.client_software_version);
         if !is_valid_software_name(name) || !is_valid_software_name(software_version) {
             return reject(ErrorCode::InvalidRequest);
         }
-        if version >= FIRST_WITH_INTENDED_NODE {
+        if version >= FIRST_VERSION_WITH_INTENDED_NODE {
             match (request.cluster_id().as_deref(), request.node_id()) {
                 (None, -1) => {}
                 (None, _) | (Some(_), -1) => return reject(ErrorCode::InvalidRequest),
@@ -51,7 +51,7 @@ pub(super) fn handle(
     let mut response = api_versions_response(version, served_apis(), &[]);
     let apis = &mut response.api_keys;
     let mut kraft_version = 0;
-    if let Some(controller) = handler.source.controller() {
+    if let Some(controller) = handler.metadata_source.controller() {
         apis.retain(|api| forwarded_versions(api.api_key).is_none());
         apis.extend((0..=MAX_API_KEY).filter_map(|key| {
             let (min, max) = controller.forwarded_versions(key)?.into_inner();
@@ -72,21 +72,23 @@ pub(super) fn handle(
 
 /// The version 0 response to an unsupported version. The client retries with a supported version
 /// (KIP-35).
-pub(super) fn unsupported() -> ResponseKind {
-    let own = served_apis().filter(|(key, _)| *key == ApiKey::ApiVersions);
-    api_versions_response(0, own, &[]).with_error_code(ErrorCode::UnsupportedVersion.code()).into()
+pub(super) fn unsupported_version_response() -> ResponseKind {
+    let own_versions = served_apis().filter(|(key, _)| *key == ApiKey::ApiVersions);
+    api_versions_response(0, own_versions, &[])
+        .with_error_code(ErrorCode::UnsupportedVersion.code())
+        .into()
 }
 
 fn truncate_name(name: &str) -> &str {
-    name.get(..MAX_NAME).unwrap_or(name)
+    name.get(..MAX_SOFTWARE_NAME_LEN).unwrap_or(name)
 }
 
 /// Whether this is a valid software name or version (KIP-511): letters, digits, `-` and `.`, with a
 /// letter or digit first and last.
 fn is_valid_software_name(name: &str) -> bool {
-    let inner = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.');
+    let is_legal_byte = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.');
     let bytes = name.as_bytes();
-    bytes.iter().copied().all(inner)
+    bytes.iter().copied().all(is_legal_byte)
         && bytes.first().is_some_and(u8::is_ascii_alphanumeric)
         && bytes.last().is_some_and(u8::is_ascii_alphanumeric)
 }

@@ -3,7 +3,7 @@
 
 use crate::args::Endpoint;
 use crate::metadata::MetadataSource;
-use crate::net::server::Peer;
+use crate::net::server::ConnectionState;
 use crate::topics::Topics;
 use kafka_coordination::wire::cluster::ClusterView;
 use kafka_coordination::{ErrorCode, TopicName};
@@ -15,12 +15,12 @@ use kafka_protocol::protocol::StrBytes;
 use std::collections::HashMap;
 
 /// The first version of `FindCoordinator` that looks up a batch of keys (KIP-699).
-const FIRST_WITH_KEYS: i16 = 4;
+const FIRST_VERSION_WITH_BATCHED_KEYS: i16 = 4;
 
 /// The parts of the broker that serve the requests that describe the cluster.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ClusterHandler<'a> {
-    pub(super) source: &'a MetadataSource,
+    pub(super) metadata_source: &'a MetadataSource,
     pub(super) auto_create_topics: bool,
     /// The address from `--advertised`.
     pub(super) advertised: Option<&'a Endpoint>,
@@ -29,12 +29,12 @@ pub(super) struct ClusterHandler<'a> {
 impl ClusterHandler<'_> {
     /// The cluster metadata that this broker reports to clients.
     pub(super) fn view<'a>(&'a self, topics: &'a Topics) -> ClusterView<'a> {
-        let node = &self.source.cache().node;
+        let node = &self.metadata_source.cache().node;
         let mut view = ClusterView::new(topics.image(), &node.listener, &node.cluster_id);
         // Clients send admin requests to `controller_id`. This broker reports its own id, since the
         // client can reach it, and forwards those requests.
-        let own = view.view.alive_node(node.id);
-        view.controller_id = own.map(|node| node.id).or(view.controller_id);
+        let local_node = view.view.alive_node(node.id);
+        view.controller_id = local_node.map(|node| node.id).or(view.controller_id);
         view.auto_create_topics = self.auto_create_topics;
         view.coordinator_partitions = topics.coordinator_partitions;
         view
@@ -42,14 +42,15 @@ impl ClusterHandler<'_> {
 
     pub(super) fn metadata(
         &self,
-        peer: &Peer,
+        peer: &ConnectionState,
         version: i16,
         request: &MetadataRequest,
     ) -> MetadataResponse {
-        let respond = || self.view(&self.source.cache().topics()).metadata(request, version);
+        let respond =
+            || self.view(&self.metadata_source.cache().topics()).metadata(request, version);
         let (mut response, missing) = respond();
         if !missing.is_empty() {
-            let create = |name| Some((name, self.source.ensure_topic(name).err()?));
+            let create = |name| Some((name, self.metadata_source.ensure_topic(name).err()?));
             let errors: HashMap<_, _> =
                 missing.iter().map(TopicName::as_str).filter_map(create).collect();
             response = respond().0;
@@ -68,10 +69,11 @@ impl ClusterHandler<'_> {
 
     pub(super) fn describe(
         &self,
-        peer: &Peer,
+        peer: &ConnectionState,
         request: &DescribeClusterRequest,
     ) -> DescribeClusterResponse {
-        let mut response = self.view(&self.source.cache().topics()).describe_cluster(request);
+        let mut response =
+            self.view(&self.metadata_source.cache().topics()).describe_cluster(request);
         for node in &mut response.brokers {
             self.advertise(peer, &mut node.host, &mut node.port);
         }
@@ -80,17 +82,17 @@ impl ClusterHandler<'_> {
 
     pub(super) fn find_coordinator(
         &self,
-        peer: &Peer,
+        peer: &ConnectionState,
         version: i16,
         request: &FindCoordinatorRequest,
     ) -> FindCoordinatorResponse {
         let respond =
-            || self.view(&self.source.cache().topics()).find_coordinator(request, version);
+            || self.view(&self.metadata_source.cache().topics()).find_coordinator(request, version);
         let (mut response, missing) = respond();
-        if missing.is_some_and(|kind| self.source.ensure_topic(kind.topic()).is_ok()) {
+        if missing.is_some_and(|kind| self.metadata_source.ensure_topic(kind.topic()).is_ok()) {
             response = respond().0;
         }
-        if version < FIRST_WITH_KEYS {
+        if version < FIRST_VERSION_WITH_BATCHED_KEYS {
             // As in Kafka, these versions have an error message even for `NONE`.
             let error = ErrorCode::from_code(response.error_code);
             response.error_message = error.map(|error| StrBytes::from_static_str(error.name()));
@@ -104,7 +106,7 @@ impl ClusterHandler<'_> {
 
     /// Fills in the address of a single-node broker, which is registered with port 0. The address
     /// is `--advertised`, or else the local address of the client's connection.
-    fn advertise(&self, peer: &Peer, host: &mut StrBytes, port: &mut i32) {
+    fn advertise(&self, peer: &ConnectionState, host: &mut StrBytes, port: &mut i32) {
         if *port == 0 {
             let (name, advertised_port) = match self.advertised {
                 Some(endpoint) => (endpoint.host.clone(), endpoint.port),

@@ -11,7 +11,7 @@ use kafka_protocol::messages::{FetchResponse, ResponseKind};
 use kafka_protocol::protocol::Encodable;
 
 /// The first flexible version of `Fetch`, with compact lengths and tagged fields.
-const FIRST_FLEXIBLE: i16 = 12;
+const FIRST_FLEXIBLE_FETCH_VERSION: i16 = 12;
 
 /// Encodes a response as a frame. `request` has the request's API key, version and correlation id.
 pub(super) fn encode(request: Preamble, response: &ResponseKind) -> RequestOutcome {
@@ -37,8 +37,8 @@ fn encode_message(request: Preamble, response: &ResponseKind) -> Option<BytesMut
     Some(bytes)
 }
 
-fn reply(pieces: Option<Vec<Bytes>>) -> RequestOutcome {
-    pieces.and_then(Frame::of).map_or(RequestOutcome::Close, RequestOutcome::Reply)
+fn reply(slices: Option<Vec<Bytes>>) -> RequestOutcome {
+    slices.and_then(Frame::of).map_or(RequestOutcome::Close, RequestOutcome::Reply)
 }
 
 /// Splices the records of each partition into a response that was encoded with empty records.
@@ -52,42 +52,44 @@ fn splice_records(
     records: &[Vec<Bytes>],
     bytes: &[u8],
 ) -> Option<Vec<Bytes>> {
-    let is_flexible = version >= FIRST_FLEXIBLE;
-    let (tags, empty) = if is_flexible { (1, 1) } else { (0, size_of::<i32>()) };
+    let is_flexible = version >= FIRST_FLEXIBLE_FETCH_VERSION;
+    let (tag_count_bytes, empty_records_bytes) =
+        if is_flexible { (1, 1) } else { (0, size_of::<i32>()) };
     let topic_size = |topic: &FetchableTopicResponse| topic.compute_size(version).ok();
     let size = |partition: &PartitionData| partition.compute_size(version).ok();
 
     let topics = &response.responses;
     let mut topic_end =
-        bytes.len() - tags - topics.iter().map(topic_size).sum::<Option<usize>>()?;
-    let (mut pieces, mut next, mut copied) = (Vec::new(), BytesMut::new(), 0);
+        bytes.len() - tag_count_bytes - topics.iter().map(topic_size).sum::<Option<usize>>()?;
+    let (mut slices, mut pending_bytes, mut copied_until) = (Vec::new(), BytesMut::new(), 0);
     let mut records = records.iter();
     for topic in topics {
         topic_end += topic_size(topic)?;
         let partitions = &topic.partitions;
-        let mut end = topic_end - tags - partitions.iter().map(size).sum::<Option<usize>>()?;
+        let mut end =
+            topic_end - tag_count_bytes - partitions.iter().map(size).sum::<Option<usize>>()?;
         for partition in partitions {
             end += size(partition)?;
             let records = records.next()?;
             if records.is_empty() {
                 continue;
             }
-            let records_end = end - tags;
-            next.put_slice(bytes.get(copied..records_end - empty)?);
-            copied = records_end;
+            let records_end = end - tag_count_bytes;
+            pending_bytes.put_slice(bytes.get(copied_until..records_end - empty_records_bytes)?);
+            copied_until = records_end;
             let len = records.iter().map(Bytes::len).sum::<usize>();
             if is_flexible {
-                put_unsigned(&mut next, len as u64 + 1);
+                put_unsigned(&mut pending_bytes, len as u64 + 1);
             } else {
-                next.put_i32(len.try_into().ok()?);
+                pending_bytes.put_i32(len.try_into().ok()?);
             }
-            pieces.push(next.split().freeze());
-            pieces.extend(records.iter().cloned());
+            slices.push(pending_bytes.split().freeze());
+            slices.extend(records.iter().cloned());
         }
     }
-    next.put_slice(bytes.get(copied..)?);
-    pieces.push(next.freeze());
-    Some(pieces)
+    pending_bytes.put_slice(bytes.get(copied_until..)?);
+    slices.push(pending_bytes.freeze());
+    Some(slices)
 }
 
 #[cfg(test)]
@@ -98,7 +100,7 @@ mod tests {
     use kafka_coordination::{ErrorCode, TopicId};
 
     /// The bytes of the response frame.
-    fn sent(outcome: RequestOutcome) -> Bytes {
+    fn frame_bytes(outcome: RequestOutcome) -> Bytes {
         let RequestOutcome::Reply(mut frame) = outcome else { panic!("{outcome:?}") };
         frame.copy_to_bytes(frame.remaining())
     }
@@ -115,23 +117,27 @@ mod tests {
             ("c", 7, &[70_000, 1]),
         ];
         for version in 4..=18 {
-            let mut without = ResponseBuilder::new(version, ErrorCode::None, 9, 0);
-            let mut with = without.clone();
+            let mut without_records = ResponseBuilder::new(version, ErrorCode::None, 9, 0);
+            let mut with = without_records.clone();
             let mut records = Vec::new();
-            for (number, (name, index, lens)) in (1..).zip(partitions) {
-                let pieces: Vec<_> =
-                    lens.iter().map(|len| Bytes::from(vec![number; *len])).collect();
+            for (fill_byte, (name, index, lens)) in (1..).zip(partitions) {
+                let slices: Vec<_> =
+                    lens.iter().map(|len| Bytes::from(vec![fill_byte; *len])).collect();
                 let id = TopicId::from_u128(name.as_bytes()[0].into());
                 let partition = PartitionData::default().with_partition_index(index);
-                without.push(id, name, partition.clone());
-                with.push(id, name, partition.with_records(Some(pieces.concat().into())));
-                records.push(pieces);
+                without_records.push(id, name, partition.clone());
+                with.push(id, name, partition.with_records(Some(slices.concat().into())));
+                records.push(slices);
             }
-            let fetched = FetchResponseParts { response: without.finish(), records };
+            let fetched = FetchResponseParts { response: without_records.finish(), records };
             let [high, low] = version.to_be_bytes();
             let request = Preamble::read(&[0, 1, high, low, 0, 0, 0, 5]).unwrap();
             let copied = encode(request, &with.finish().into());
-            assert_eq!(sent(encode_fetch(request, fetched)), sent(copied), "version {version}");
+            assert_eq!(
+                frame_bytes(encode_fetch(request, fetched)),
+                frame_bytes(copied),
+                "version {version}"
+            );
         }
     }
 }

@@ -4,7 +4,7 @@
 use crate::coordinator::{Coordinators, is_valid_regex};
 use crate::internal::OFFSETS_TOPIC;
 use crate::metadata::MetadataSource;
-use crate::net::server::Peer;
+use crate::net::server::ConnectionState;
 use crate::pattern::{Alphabet, Pattern};
 use crate::storage::Priority;
 use crate::topics::Topics;
@@ -17,43 +17,49 @@ use std::sync::Arc;
 
 /// The maximum size of a member's protocol metadata in `JoinGroup`. The log would reject a larger
 /// group record.
-const MAX_METADATA: usize = 1 << 20;
+const MAX_PROTOCOL_METADATA_BYTES: usize = 1 << 20;
 
 /// Returns the response to a request, or `None` if the request is not for a coordinator.
 pub(super) async fn respond(
-    source: &MetadataSource,
+    metadata_source: &MetadataSource,
     coordinators: &Coordinators,
-    peer: &Peer,
+    peer: &ConnectionState,
     header: &RequestHeader,
     request: RequestKind,
 ) -> Option<ResponseKind> {
-    let topics = source.cache().topics();
-    if let Err(code) = check(&topics, &request) {
+    let topics = metadata_source.cache().topics();
+    if let Err(code) = check_request(&topics, &request) {
         return error_response(&request, header.request_api_version, code);
     }
-    let topics =
-        if needs_offsets_topic(&request) { ensure_offsets_topic(source, topics) } else { topics };
+    let topics = if needs_offsets_topic(&request) {
+        ensure_offsets_topic(metadata_source, topics)
+    } else {
+        topics
+    };
     let priority = priority(coordinators, &topics, &request);
     let mut exchange = Exchange::new(request, &context(&topics, peer, header)).ok()?;
     // A `JoinGroup` may wait for minutes, and must not keep deleted topics in memory meanwhile.
     drop(topics);
     coordinators.run(&mut exchange, priority).await;
-    Some(exchange.into_response(&context(&source.cache().topics(), peer, header)))
+    Some(exchange.into_response(&context(&metadata_source.cache().topics(), peer, header)))
 }
 
 /// Tries to create `__consumer_offsets` if it is missing, and returns the current topics. Clients
 /// may skip `FindCoordinator` on a single node. If creation fails, there is no coordinator.
-pub(super) fn ensure_offsets_topic(source: &MetadataSource, topics: Arc<Topics>) -> Arc<Topics> {
+pub(super) fn ensure_offsets_topic(
+    metadata_source: &MetadataSource,
+    topics: Arc<Topics>,
+) -> Arc<Topics> {
     if topics.by_name(OFFSETS_TOPIC).is_some() {
         return topics;
     }
-    let _ = source.ensure_topic(OFFSETS_TOPIC);
-    source.cache().topics()
+    let _ = metadata_source.ensure_topic(OFFSETS_TOPIC);
+    metadata_source.cache().topics()
 }
 
 pub(super) fn context<'a>(
     topics: &'a Topics,
-    peer: &Peer,
+    peer: &ConnectionState,
     header: &'a RequestHeader,
 ) -> Context<'a> {
     let groups = topics.coordinator_partition_count(CoordinatorType::Group);
@@ -69,10 +75,11 @@ fn compile_id_pattern(pattern: &str) -> Option<IdMatcher> {
 }
 
 /// Performs the checks that depend on this broker or its cluster, and not on a coordinator.
-fn check(topics: &Topics, request: &RequestKind) -> Result<(), ErrorCode> {
+fn check_request(topics: &Topics, request: &RequestKind) -> Result<(), ErrorCode> {
     match request {
         RequestKind::JoinGroup(join)
-            if join.protocols.iter().map(|it| it.metadata.len()).sum::<usize>() > MAX_METADATA =>
+            if join.protocols.iter().map(|it| it.metadata.len()).sum::<usize>()
+                > MAX_PROTOCOL_METADATA_BYTES =>
         {
             Err(ErrorCode::UnknownServerError)
         }

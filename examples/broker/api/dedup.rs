@@ -30,10 +30,10 @@ pub(super) fn dedup_partitions<K: Eq + Hash, P>(
 ) -> impl Iterator<Item = (K, impl Iterator<Item = (P, bool)>)> {
     let mut merged: IndexMap<K, IndexMap<i32, (P, bool)>> = IndexMap::new();
     for (topic, partitions) in topics.into_iter().filter(|(_, partitions)| !partitions.is_empty()) {
-        let known = merged.entry(topic).or_default();
+        let by_index = merged.entry(topic).or_default();
         for partition in partitions {
             let index = index(&partition);
-            known.insert(index, (partition, known.contains_key(&index)));
+            by_index.insert(index, (partition, by_index.contains_key(&index)));
         }
     }
     merged.into_iter().map(|(topic, partitions)| (topic, partitions.into_values()))

@@ -10,9 +10,9 @@ use std::collections::BTreeSet;
 use std::path::{Path, absolute};
 
 /// The name of the log directory of a broker without `--data-dir`.
-const MEMORY: &str = "memory";
+const IN_MEMORY_LOG_DIR: &str = "memory";
 /// Reported as the total and usable bytes of the volume, which this broker does not query.
-const UNKNOWN: i64 = -1;
+const UNKNOWN_VOLUME_BYTES: i64 = -1;
 
 pub(super) fn handle(
     topics: &Topics,
@@ -43,10 +43,10 @@ pub(super) fn handle(
         StrBytes::from_string(path.display().to_string())
     });
     let result = DescribeLogDirsResult::default()
-        .with_log_dir(directory.unwrap_or_else(|| StrBytes::from_static_str(MEMORY)))
+        .with_log_dir(directory.unwrap_or_else(|| StrBytes::from_static_str(IN_MEMORY_LOG_DIR)))
         .with_topics(described)
-        .with_total_bytes(UNKNOWN)
-        .with_usable_bytes(UNKNOWN);
+        .with_total_bytes(UNKNOWN_VOLUME_BYTES)
+        .with_usable_bytes(UNKNOWN_VOLUME_BYTES);
     DescribeLogDirsResponse::default().with_results(vec![result])
 }
 

@@ -35,10 +35,10 @@ fn describe(topics: &Topics, name: &str, partition: i32) -> Result<Vec<ProducerS
         error => error,
     })?;
     let log = partition.log();
-    Ok(log.state.producers().producers().map(|(id, entry)| state(id, entry)).collect())
+    Ok(log.state.producers().producers().map(|(id, entry)| producer_state(id, entry)).collect())
 }
 
-fn state(producer_id: i64, entry: &ProducerEntry) -> ProducerState {
+fn producer_state(producer_id: i64, entry: &ProducerEntry) -> ProducerState {
     let newest = entry.window().newest();
     ProducerState::default()
         .with_producer_id(producer_id.into())

@@ -16,10 +16,10 @@ pub(crate) struct Probability(u32);
 impl Probability {
     /// Parses a probability from 0 to 1.
     pub(crate) fn parse(argument: &str) -> Result<Self, String> {
-        let wrong = || format!("{argument:?} is no number from 0 to 1");
-        let probability: f64 = argument.parse().map_err(|_| wrong())?;
+        let invalid_argument = || format!("{argument:?} is no number from 0 to 1");
+        let probability: f64 = argument.parse().map_err(|_| invalid_argument())?;
         if !(0.0..=1.0).contains(&probability) {
-            return Err(wrong());
+            return Err(invalid_argument());
         }
         #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "0 to 1000000")]
         Ok(Self((probability * f64::from(MILLION.get())).round() as u32))
@@ -28,18 +28,18 @@ impl Probability {
 
 /// Picks the responses to drop, deterministically for a given seed and order of requests.
 #[derive(Debug)]
-pub(crate) struct Faults {
-    responses: Probability,
+pub(crate) struct ResponseFaults {
+    drop_probability: Probability,
     random: Mutex<Pcg32>,
 }
 
-impl Faults {
-    pub(crate) fn new(responses: Probability, seed: u64) -> Self {
-        Self { responses, random: Mutex::new(Pcg32::new(seed, 0)) }
+impl ResponseFaults {
+    pub(crate) fn new(drop_probability: Probability, seed: u64) -> Self {
+        Self { drop_probability, random: Mutex::new(Pcg32::new(seed, 0)) }
     }
 
     /// Whether to drop the current response.
     pub(crate) fn should_drop_response(&self) -> bool {
-        self.responses.0 > 0 && lock(&self.random).below(MILLION) < self.responses.0
+        self.drop_probability.0 > 0 && lock(&self.random).below(MILLION) < self.drop_probability.0
     }
 }

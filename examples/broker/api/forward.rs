@@ -3,7 +3,7 @@
 
 use super::{close, codec, configs};
 use crate::net::Frame;
-use crate::net::server::{Peer, RequestOutcome};
+use crate::net::server::{ConnectionState, RequestOutcome};
 use crate::peers::Controller;
 use bytes::Bytes;
 use kafka_coordination::wire::{Preamble, decode_request};
@@ -11,7 +11,7 @@ use kafka_protocol::messages::ApiKey;
 
 pub(super) async fn handle(
     controller: &Controller,
-    peer: &Peer,
+    peer: &ConnectionState,
     preamble: Preamble,
     request: &Bytes,
 ) -> RequestOutcome {

@@ -16,28 +16,38 @@ use tokio::sync::Semaphore;
 
 /// The maximum number of `CreateTopics` requests in flight. Topics that are skipped at this limit
 /// are requested on the group's next heartbeat.
-const MAX_REQUESTS: usize = 16;
-const TIMEOUT_MS: i32 = 30_000;
+const MAX_IN_FLIGHT_REQUESTS: usize = 16;
+const CREATE_TOPICS_TIMEOUT_MS: i32 = 30_000;
 
 #[derive(Debug)]
 pub(crate) struct InternalTopicCreator {
     attempts: Mutex<InternalTopics>,
-    requests: Arc<Semaphore>,
-    source: MetadataSource,
+    request_permits: Arc<Semaphore>,
+    metadata_source: MetadataSource,
     clock: SystemClock,
     spawner: Spawner,
 }
 
 impl InternalTopicCreator {
-    pub(crate) fn new(source: MetadataSource, clock: SystemClock, spawner: Spawner) -> Arc<Self> {
-        let requests = Arc::new(Semaphore::new(MAX_REQUESTS));
-        Arc::new(Self { attempts: Mutex::default(), requests, source, clock, spawner })
+    pub(crate) fn new(
+        metadata_source: MetadataSource,
+        clock: SystemClock,
+        spawner: Spawner,
+    ) -> Arc<Self> {
+        let request_permits = Arc::new(Semaphore::new(MAX_IN_FLIGHT_REQUESTS));
+        Arc::new(Self {
+            attempts: Mutex::default(),
+            request_permits,
+            metadata_source,
+            clock,
+            spawner,
+        })
     }
 
     /// Starts creating a group's missing internal topics, and adds earlier creation errors to the
     /// response.
     pub(super) fn request(self: &Arc<Self>, heartbeat: &mut StreamsHeartbeatResponse) {
-        let Ok(permit) = Arc::clone(&self.requests).try_acquire_owned() else { return };
+        let Ok(permit) = Arc::clone(&self.request_permits).try_acquire_owned() else { return };
         let missing = lock(&self.attempts).to_create(heartbeat, self.clock.monotonic());
         if !missing.is_empty() {
             let creator = Arc::clone(self);
@@ -50,9 +60,9 @@ impl InternalTopicCreator {
 
     async fn create(&self, missing: Vec<InternalTopic>) {
         let request = CreateTopicsRequest::default()
-            .with_topics(missing.into_iter().map(creatable).collect())
-            .with_timeout_ms(TIMEOUT_MS);
-        let response = match &self.source {
+            .with_topics(missing.into_iter().map(to_creatable_topic).collect())
+            .with_timeout_ms(CREATE_TOPICS_TIMEOUT_MS);
+        let response = match &self.metadata_source {
             MetadataSource::Quorum(quorum) => quorum.controller.create_topics(&request).await,
             MetadataSource::Local(local) => Ok(topics::create(local, &request)),
         };
@@ -77,7 +87,7 @@ impl InternalTopicCreator {
     }
 }
 
-fn creatable(topic: InternalTopic) -> CreatableTopic {
+fn to_creatable_topic(topic: InternalTopic) -> CreatableTopic {
     let configs = topic.configs.into_iter().map(|(name, value)| {
         CreatableTopicConfig::default().with_name(name.into()).with_value(Some(value.into()))
     });

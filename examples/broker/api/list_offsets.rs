@@ -16,15 +16,15 @@ use kafka_protocol::messages::{
     OffsetForLeaderEpochResponse,
 };
 
-const LATEST: i64 = -1;
-const EARLIEST: i64 = -2;
+const LATEST_TIMESTAMP: i64 = -1;
+const EARLIEST_TIMESTAMP: i64 = -2;
 const MAX_TIMESTAMP: i64 = -3;
-const EARLIEST_LOCAL: i64 = -4;
-const LATEST_TIERED: i64 = -5;
-const EARLIEST_PENDING_UPLOAD: i64 = -6;
+const EARLIEST_LOCAL_TIMESTAMP: i64 = -4;
+const LATEST_TIERED_TIMESTAMP: i64 = -5;
+const EARLIEST_PENDING_UPLOAD_TIMESTAMP: i64 = -6;
 
 /// The sentinel for an unknown timestamp, offset or leader epoch.
-const NONE: i32 = -1;
+const UNKNOWN: i32 = -1;
 
 pub(super) fn handle(
     topics: &Topics,
@@ -37,7 +37,7 @@ pub(super) fn handle(
     let listed = dedup_partitions(requested, |it| it.partition_index).map(|(name, partitions)| {
         let partitions = partitions.map(|(requested, is_repeated)| {
             let current_leader_epoch =
-                Some(requested.current_leader_epoch).filter(|it| *it != NONE);
+                Some(requested.current_leader_epoch).filter(|it| *it != UNKNOWN);
             let query = |spec| ListOffsetsQuery {
                 version,
                 replica_id,
@@ -49,18 +49,18 @@ pub(super) fn handle(
                 Err(ErrorCode::InvalidRequest)
             } else if is_supported(requested.timestamp, version) {
                 let partition = topics.partition(&name, requested.partition_index);
-                partition.and_then(|partition| find(partition, requested.timestamp, query))
+                partition.and_then(|partition| find_offset(partition, requested.timestamp, query))
             } else {
                 Err(ErrorCode::UnsupportedVersion)
             };
-            let nothing = (NONE.into(), OffsetAndEpoch::new(NONE.into(), NONE));
-            let (timestamp, at) = found.ok().flatten().unwrap_or(nothing);
+            let not_found = (UNKNOWN.into(), OffsetAndEpoch::new(UNKNOWN.into(), UNKNOWN));
+            let (timestamp, offset_and_epoch) = found.ok().flatten().unwrap_or(not_found);
             ListOffsetsPartitionResponse::default()
                 .with_partition_index(requested.partition_index)
                 .with_error_code(found.err().unwrap_or(ErrorCode::None).code())
                 .with_timestamp(timestamp)
-                .with_offset(at.offset)
-                .with_leader_epoch(at.epoch)
+                .with_offset(offset_and_epoch.offset)
+                .with_leader_epoch(offset_and_epoch.epoch)
         });
         ListOffsetsTopicResponse::default().with_partitions(partitions.collect()).with_name(name)
     });
@@ -80,17 +80,17 @@ pub(super) fn for_leader_epoch(
 /// Whether this version of `ListOffsets` supports the timestamp, which may be a special value.
 const fn is_supported(timestamp: i64, version: i16) -> bool {
     match timestamp {
-        EARLIEST.. => true,
+        EARLIEST_TIMESTAMP.. => true,
         MAX_TIMESTAMP => version >= 7,
-        EARLIEST_LOCAL => version >= 8,
-        LATEST_TIERED => version >= 9,
-        EARLIEST_PENDING_UPLOAD => version >= 11,
+        EARLIEST_LOCAL_TIMESTAMP => version >= 8,
+        LATEST_TIERED_TIMESTAMP => version >= 9,
+        EARLIEST_PENDING_UPLOAD_TIMESTAMP => version >= 11,
         _ => false,
     }
 }
 
 /// Looks up `timestamp`, and returns the timestamp, offset and leader epoch for the response.
-fn find(
+fn find_offset(
     partition: &Partition,
     timestamp: i64,
     query: impl Fn(OffsetSpec) -> ListOffsetsQuery,
@@ -102,11 +102,11 @@ fn find(
     };
     let record = search.and_then(|search| search.run());
     let spec = match timestamp {
-        LATEST => OffsetSpec::Latest,
-        EARLIEST | EARLIEST_LOCAL => OffsetSpec::Earliest,
+        LATEST_TIMESTAMP => OffsetSpec::Latest,
+        EARLIEST_TIMESTAMP | EARLIEST_LOCAL_TIMESTAMP => OffsetSpec::Earliest,
         // Nothing is in tiered storage.
-        _ => OffsetSpec::Found(record.map(|(_, at)| at)),
+        _ => OffsetSpec::Found(record.map(|(_, offset_and_epoch)| offset_and_epoch)),
     };
     let timestamp = record.map_or(-1, |(timestamp, _)| timestamp);
-    Ok(partition.list_offsets(query(spec))?.map(|at| (timestamp, at)))
+    Ok(partition.list_offsets(query(spec))?.map(|offset_and_epoch| (timestamp, offset_and_epoch)))
 }

@@ -6,8 +6,8 @@
 use crate::broker::Broker;
 use crate::console::RateLimitedWarning;
 use crate::memory::Limits;
-use crate::net::memory_pool::{Reservation, SMALL};
-use crate::net::server::{Handler, Peer, RequestOutcome};
+use crate::net::memory_pool::{Reservation, SMALL_RESERVATION_BYTES};
+use crate::net::server::{ConnectionState, Handler, RequestOutcome};
 use crate::net::{Network, QUERY_PERMIT};
 use crate::topics::MetadataCache;
 use bytes::{Buf, Bytes};
@@ -22,7 +22,7 @@ use std::time::Instant;
 /// The special `ListOffsets` timestamp that selects the record with the largest timestamp.
 const MAX_TIMESTAMP: i64 = -3;
 
-static TOO_LARGE: RateLimitedWarning = RateLimitedWarning::new();
+static REQUEST_TOO_LARGE_WARNING: RateLimitedWarning = RateLimitedWarning::new();
 
 /// Reads the API key of a request frame.
 fn api_key(frame: &[u8]) -> Option<ApiKey> {
@@ -60,26 +60,34 @@ const fn is_query(key: ApiKey) -> bool {
 }
 
 impl Handler for Broker {
-    async fn handle(&self, peer: &mut Peer, frame: Bytes, received: Reservation) -> RequestOutcome {
+    async fn handle(
+        &self,
+        peer: &mut ConnectionState,
+        frame: Bytes,
+        request_reservation: Reservation,
+    ) -> RequestOutcome {
         let (network, key) = (&self.network, api_key(&frame));
-        let decoded = request_elements(&frame).unwrap_or(0).saturating_mul(element_bytes(key));
-        if !is_within_limit(&self.limits, decoded) {
+        let decoded_bytes =
+            request_elements(&frame).unwrap_or(0).saturating_mul(element_bytes(key));
+        if !is_within_limit(&self.limits, decoded_bytes) {
             return RequestOutcome::Close;
         }
         // Produced records are copied once. The bytes of other requests may also be copied into a
         // coordinator's state, its pending write, and a record batch.
         let copies = if key == Some(ApiKey::Produce) { 2 } else { 4 };
-        let mut work = Some(network.work.reserve(decoded + copies * frame.len()).await);
-        drop(received);
+        let mut working_memory =
+            Some(network.working_memory.reserve(decoded_bytes + copies * frame.len()).await);
+        drop(request_reservation);
         let is_streams_query =
             Preamble::read(&frame).is_ok_and(|it| it.api_key == StreamsApi::Describe as i16);
         if key.is_some_and(is_query) || is_streams_query {
-            return query(self, peer, &frame).await;
+            return handle_query(self, peer, &frame).await;
         }
         let outcome = if key == Some(ApiKey::Produce) {
-            peer.work = work.take().map(|reservation| (reservation, decoded));
+            peer.working_memory =
+                working_memory.take().map(|reservation| (reservation, decoded_bytes));
             let outcome = super::route(self, peer, frame).await;
-            work = peer.work.take().map(|(reservation, _)| reservation);
+            working_memory = peer.working_memory.take().map(|(reservation, _)| reservation);
             outcome
         } else {
             // `JoinGroup` and `SyncGroup` wait for the group's other members. They free their
@@ -88,7 +96,7 @@ impl Handler for Broker {
             let mut outcome = pin!(super::route(self, peer, frame));
             poll_fn(|context| {
                 let polled = outcome.as_mut().poll(context);
-                work.take_if(|_| awaits_rebalance);
+                working_memory.take_if(|_| awaits_rebalance);
                 polled
             })
             .await
@@ -96,7 +104,9 @@ impl Handler for Broker {
         let Some(bytes) = try_reserve_response(network, peer, &outcome) else { return outcome };
         // A response may wait for response memory only if it is small or the request's working
         // memory covers it. Otherwise the connection is closed, and a group member re-joins.
-        if bytes > SMALL.max(work.as_ref().map_or(0, Reservation::bytes)) {
+        if bytes
+            > SMALL_RESERVATION_BYTES.max(working_memory.as_ref().map_or(0, Reservation::bytes))
+        {
             return RequestOutcome::Close;
         }
         peer.response = Some(network.responses.reserve(bytes).await);
@@ -109,10 +119,14 @@ impl Handler for Broker {
 ///
 /// An `OffsetFetch` for stable offsets waits for replication. It must not block `Metadata` requests
 /// meanwhile, which clients need most when a replica has failed.
-async fn query(broker: &Broker, peer: &mut Peer, frame: &Bytes) -> RequestOutcome {
+async fn handle_query(
+    broker: &Broker,
+    peer: &mut ConnectionState,
+    frame: &Bytes,
+) -> RequestOutcome {
     let arrived = Instant::now();
-    let may_wait =
-        broker.source.controller().is_some() && api_key(frame) == Some(ApiKey::OffsetFetch);
+    let may_wait = broker.metadata_source.controller().is_some()
+        && api_key(frame) == Some(ApiKey::OffsetFetch);
     loop {
         // A request that already holds memory for its response queues as the newest waiter, which
         // is served first.
@@ -137,7 +151,7 @@ async fn query(broker: &Broker, peer: &mut Peer, frame: &Bytes) -> RequestOutcom
 /// Reserves memory for a response without waiting. Returns the response's size on failure.
 fn try_reserve_response(
     network: &Network,
-    peer: &mut Peer,
+    peer: &mut ConnectionState,
     outcome: &RequestOutcome,
 ) -> Option<usize> {
     let RequestOutcome::Reply(frame) = outcome else { return None };
@@ -151,9 +165,9 @@ fn try_reserve_response(
 
 /// Whether `bytes` is within the memory limit for a decoded request. Warns if it is not.
 fn is_within_limit(limits: &Limits, bytes: usize) -> bool {
-    let max = limits.decoded;
+    let max = limits.decoded_bytes;
     if bytes > max {
-        TOO_LARGE.warn(format_args!(
+        REQUEST_TOO_LARGE_WARNING.warn(format_args!(
             "a connection is closed: its request would take {bytes} bytes, and --memory-bytes \
              leaves {max}"
         ));
@@ -193,5 +207,34 @@ pub(super) fn needs_codec(cache: &MetadataCache, request: &RequestKind) -> bool 
             partitions.any(|partition| matches!(partition.timestamp, MAX_TIMESTAMP | 0..))
         }
         _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::args::Args;
+    use crate::records::{self, batch_fields};
+    use crate::self_test::client::{TestTopic, batch, produce};
+    use kafka_coordination::TopicId;
+    use kafka_coordination::producer::Record;
+    use kafka_protocol::protocol::StrBytes;
+
+    /// A request that needs a codec runs off the network thread, whatever its size.
+    #[tokio::test]
+    async fn a_small_produce_needs_a_codec_only_if_it_is_compressed() {
+        let broker = Broker::new(Args::default()).unwrap();
+        let topic = TestTopic { id: TopicId::ZERO, name: StrBytes::from_static_str("t") };
+        let request = |bytes: Bytes| RequestKind::Produce(produce(&topic, 0, bytes));
+        let plain = batch(&[1], 1).unwrap();
+        assert!(!needs_codec(&broker.cache, &request(plain.clone())));
+
+        let plain = RecordBatch::read(&plain).unwrap();
+        let copy = |record: &Record<'_>, out: &mut Vec<u8>| records::put_record(out, record, 0, 0);
+        for codec in [Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd] {
+            let mut compressed = records::rewrite(&plain, codec, 1 << 20, copy).unwrap();
+            batch_fields::set_length_and_crc(&mut compressed);
+            assert!(needs_codec(&broker.cache, &request(compressed.into())), "{codec:?}");
+        }
     }
 }

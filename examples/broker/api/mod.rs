@@ -22,12 +22,12 @@ mod topics;
 
 use crate::broker::Broker;
 use crate::fetch::{FetchHandler, SessionFaults};
-use crate::net::server::{Peer, RequestOutcome};
+use crate::net::server::{ConnectionState, RequestOutcome};
 use crate::records::Codec;
 use crate::tasks::block_if_large;
 use bytes::Bytes;
 use cluster::ClusterHandler;
-pub(crate) use faults::{Faults, Probability};
+pub(crate) use faults::{Probability, ResponseFaults};
 pub(crate) use internal_topics::InternalTopicCreator;
 use kafka_coordination::wire::cluster::forwarded_versions;
 use kafka_coordination::wire::streams::StreamsApi;
@@ -68,27 +68,37 @@ fn served_apis() -> impl Iterator<Item = (ApiKey, RangeInclusive<i16>)> {
 
 /// Decodes a request, and passes it to its handler with the parts of the broker that the handler
 /// needs. For any input, decoding allocates at most a few times the size of the request.
-async fn route(broker: &Broker, peer: &mut Peer, frame: Bytes) -> RequestOutcome {
+async fn route(broker: &Broker, peer: &mut ConnectionState, frame: Bytes) -> RequestOutcome {
     let Ok(preamble) = Preamble::read(&frame) else {
         return close(peer, "the request is shorter than a header");
     };
     let Preamble { api_key, api_version: version, .. } = preamble;
-    if let Some(controller) = broker.source.controller()
+    if let Some(controller) = broker.metadata_source.controller()
         && forwarded_versions(api_key).is_some_and(|versions| versions.contains(&version))
     {
         return forward::handle(controller, peer, preamble, &frame).await;
     }
     if let Some(api) = StreamsApi::from_key(api_key) {
-        let Broker { source, coordinators, internal_topics, .. } = broker;
-        return streams::handle(source, coordinators, internal_topics, peer, api, preamble, frame)
-            .await;
+        let Broker { metadata_source, coordinators, internal_topics, .. } = broker;
+        return streams::handle(
+            metadata_source,
+            coordinators,
+            internal_topics,
+            peer,
+            api,
+            preamble,
+            frame,
+        )
+        .await;
     }
     let Some((key, versions)) = served_apis().find(|(key, _)| *key as i16 == api_key) else {
         return close(peer, format_args!("API key {api_key} is not served"));
     };
     if !versions.contains(&version) {
         return match key {
-            ApiKey::ApiVersions => codec::encode(preamble, &api_versions::unsupported()),
+            ApiKey::ApiVersions => {
+                codec::encode(preamble, &api_versions::unsupported_version_response())
+            }
             _ => close(peer, format_args!("{key:?} version {version} is not served")),
         };
     }
@@ -181,20 +191,21 @@ fn produce_handler(broker: &Broker) -> ProduceHandler<'_> {
 }
 
 /// Logs the reason and closes the connection, for a request that cannot get a response.
-fn close(peer: &Peer, reason: impl Display) -> RequestOutcome {
+fn close(peer: &ConnectionState, reason: impl Display) -> RequestOutcome {
     warn!(client = %peer.remote_address, "connection closed: {reason}");
     RequestOutcome::Close
 }
 
 async fn respond(
     broker: &Broker,
-    peer: &mut Peer,
+    peer: &mut ConnectionState,
     header: &RequestHeader,
     request: RequestKind,
 ) -> Option<ResponseKind> {
-    let Broker { args, source, cache, coordinators, stats, publisher, .. } = broker;
+    let Broker { args, metadata_source, cache, coordinators, stats, publisher, .. } = broker;
     let (version, advertised) = (header.request_api_version, args.advertised.as_ref());
-    let cluster = ClusterHandler { source, auto_create_topics: args.auto_create, advertised };
+    let cluster =
+        ClusterHandler { metadata_source, auto_create_topics: args.auto_create, advertised };
     Some(match request {
         RequestKind::ApiVersions(request) => {
             api_versions::handle(cluster, stats, peer, version, &request).into()
@@ -226,19 +237,24 @@ async fn respond(
         }
         // Single node only: a broker in a cluster has already forwarded these requests to the
         // controller.
-        RequestKind::CreateTopics(request) => topics::create(source.local()?, &request).into(),
+        RequestKind::CreateTopics(request) => {
+            topics::create(metadata_source.local()?, &request).into()
+        }
         RequestKind::DeleteTopics(request) => {
-            topics::delete(source.local()?, version, request).into()
+            topics::delete(metadata_source.local()?, version, request).into()
         }
         RequestKind::CreatePartitions(request) => {
-            partitions::handle(source.local()?, request).into()
+            partitions::handle(metadata_source.local()?, request).into()
         }
         RequestKind::AlterConfigs(request) => {
-            configs::alter::legacy(source.local()?, request).into()
+            configs::alter::legacy(metadata_source.local()?, request).into()
         }
         RequestKind::IncrementalAlterConfigs(request) => {
-            configs::alter::incremental(source.local()?, request).into()
+            configs::alter::incremental(metadata_source.local()?, request).into()
         }
-        request => return coordinators::respond(source, coordinators, peer, header, request).await,
+        request => {
+            return coordinators::respond(metadata_source, coordinators, peer, header, request)
+                .await;
+        }
     })
 }

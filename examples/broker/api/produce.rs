@@ -2,16 +2,16 @@
 //! the transaction coordinator first verifies or adds the partition (KIP-890). With `acks=all` the
 //! response then waits for the high watermark of each partition.
 
-use super::Faults;
+use super::ResponseFaults;
 use super::configs::string;
 use super::dedup::dedup_partitions;
 use crate::api_error::ApiError;
 use crate::coordinator::Coordinators;
 use crate::internal::is_internal;
-use crate::net::server::Peer;
+use crate::net::server::ConnectionState;
 use crate::partition::{AppendResult, Partition, Replicas, ReplicationWait};
 use crate::records::Codec;
-use crate::stats::{Client, Stats};
+use crate::stats::{ClientStats, Stats};
 use crate::storage::Priority;
 use crate::tasks::block_if_large;
 use crate::topics::{MetadataCache, Topic, Topics};
@@ -30,8 +30,8 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// The first version with the current leader in the response (KIP-951), and the first with topic
 /// ids.
-const FIRST_WITH_LEADER: i16 = 10;
-const FIRST_WITH_IDS: i16 = 13;
+const FIRST_VERSION_WITH_LEADER: i16 = 10;
+const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 13;
 
 /// The maximum number of record errors in one response.
 pub(crate) const MAX_RECORD_ERRORS: usize = 10_000;
@@ -52,15 +52,15 @@ pub(super) struct ProduceHandler<'a> {
 pub(super) struct DelayedProduce {
     response: ProduceResponse,
     /// The writes that await replication, each with its position in the response.
-    commits: Vec<(Position, ReplicationWait)>,
+    replication_waits: Vec<(ResponsePosition, ReplicationWait)>,
 }
 
 /// The indexes of a topic and of its partition in the response.
-type Position = (usize, usize);
+type ResponsePosition = (usize, usize);
 
 /// The records for one partition of a request.
 struct PartitionRecords<'a> {
-    position: Position,
+    position: ResponsePosition,
     topic: &'a Topic,
     index: i32,
     records: Bytes,
@@ -79,12 +79,12 @@ struct PendingVerification<'a> {
 /// Appends the batches of one request.
 struct Appender<'a> {
     handler: ProduceHandler<'a>,
-    client: &'a Client,
+    client: &'a ClientStats,
     version: i16,
     /// The request's `timeout_ms` with `acks=all`, otherwise `None`.
     timeout_ms: Option<i32>,
     record_errors_left: usize,
-    delayed: DelayedProduce,
+    delayed_produce: DelayedProduce,
 }
 
 /// Appends the batches of a request. `cost` estimates the work, in bytes. The decompression permit
@@ -92,17 +92,18 @@ struct Appender<'a> {
 pub(super) async fn append(
     handler: ProduceHandler<'_>,
     topics: Arc<Topics>,
-    peer: &Peer,
+    peer: &ConnectionState,
     version: i16,
     request: ProduceRequest,
     cost: usize,
     permit: Option<SemaphorePermit<'_>>,
 ) -> DelayedProduce {
-    let checked = check_request(&request);
+    let request_check = check_request(&request);
     let data = request.topic_data.into_iter().map(|it| ((it.name, it.topic_id), it.partition_data));
     let (mut response, mut entries) = (ProduceResponse::default(), Vec::new());
     for ((name, id), partitions) in dedup_partitions(data, |it| it.index) {
-        let topic = checked.clone().and_then(|()| find_topic(&topics, version, &name, id.into()));
+        let topic =
+            request_check.clone().and_then(|()| find_topic(&topics, version, &name, id.into()));
         let partitions = partitions.enumerate().map(|(position, (data, _))| match &topic {
             Ok(topic) => {
                 let (position, records) = ((response.responses.len(), position), data.records);
@@ -123,11 +124,12 @@ pub(super) async fn append(
         version,
         timeout_ms: (request.acks == -1).then_some(request.timeout_ms),
         record_errors_left: MAX_RECORD_ERRORS,
-        delayed: DelayedProduce { response, commits: Vec::new() },
+        delayed_produce: DelayedProduce { response, replication_waits: Vec::new() },
     };
     let transactional_id = request.transactional_id.as_ref().map_or("", |id| id.as_str());
-    let unverified: Vec<_> =
-        block_if_large(cost, || entries.iter().filter_map(|it| appender.begin(it)).collect());
+    let unverified: Vec<_> = block_if_large(cost, || {
+        entries.iter().filter_map(|it| appender.append_or_defer(it)).collect()
+    });
     drop(permit);
     if !unverified.is_empty() {
         let admissions: Vec<_> = unverified.iter().map(|it| &it.admission).collect();
@@ -136,15 +138,18 @@ pub(super) async fn append(
         let _permit =
             if has_reencoded { handler.decompression_permits.acquire().await.ok() } else { None };
         block_if_large(cost, || {
-            unverified.into_iter().zip(codes).for_each(|it| appender.finish(it.0, it.1));
+            unverified
+                .into_iter()
+                .zip(codes)
+                .for_each(|it| appender.finish_verification(it.0, it.1));
         });
     }
-    appender.delayed
+    appender.delayed_produce
 }
 
 impl<'a> Appender<'a> {
     /// Appends or rejects a batch, depending on the error code from `AddPartitionsToTxn`.
-    fn finish(&mut self, unverified: PendingVerification<'a>, code: ErrorCode) {
+    fn finish_verification(&mut self, unverified: PendingVerification<'a>, code: ErrorCode) {
         let PendingVerification { entry, partition, batch, admission } = unverified;
         let admitted = match partition.with_log(|log| log.admit(admission, code)) {
             Ok(admitted) => admitted,
@@ -170,7 +175,10 @@ impl<'a> Appender<'a> {
     }
 
     /// Appends or rejects a batch, or returns it if it needs an `AddPartitionsToTxn` call first.
-    fn begin(&mut self, entry: &'a PartitionRecords<'a>) -> Option<PendingVerification<'a>> {
+    fn append_or_defer(
+        &mut self,
+        entry: &'a PartitionRecords<'a>,
+    ) -> Option<PendingVerification<'a>> {
         let partition = match entry.topic.partition(entry.index) {
             Err(code @ ErrorCode::UnknownTopicOrPartition) => Err(code.into()),
             _ if is_internal(&entry.topic.name) => {
@@ -216,7 +224,7 @@ impl<'a> Appender<'a> {
             self.client.records_appended.add(count);
         }
         if commit.is_pending() {
-            self.delayed.commits.push((entry.position, commit));
+            self.delayed_produce.replication_waits.push((entry.position, commit));
         }
         let has_append_time = header.timestamp_type == TimestampType::LogAppendTime;
         let append_time = if has_append_time { appended.max_timestamp.as_millis() } else { -1 };
@@ -263,7 +271,7 @@ impl<'a> Appender<'a> {
     }
 
     fn respond(&mut self, entry: &PartitionRecords<'_>, response: PartitionProduceResponse) {
-        if let Some(slot) = partition_at(&mut self.delayed.response, entry.position) {
+        if let Some(slot) = partition_at(&mut self.delayed_produce.response, entry.position) {
             *slot = response.with_index(entry.index);
         }
     }
@@ -271,7 +279,7 @@ impl<'a> Appender<'a> {
 
 impl DelayedProduce {
     pub(super) const fn awaits_replication(&self) -> bool {
-        !self.commits.is_empty()
+        !self.replication_waits.is_empty()
     }
 
     /// Waits until each append is committed or has failed, and returns the response.
@@ -280,15 +288,15 @@ impl DelayedProduce {
         cache: &MetadataCache,
         version: i16,
     ) -> ProduceResponse {
-        let Self { mut response, commits } = self;
-        for (position, commit) in commits {
+        let Self { mut response, replication_waits } = self;
+        for (position, commit) in replication_waits {
             if let Err(error) = commit.wait().await
                 && let Some(partition) = partition_at(&mut response, position)
             {
                 partition.error_code = error.code();
             }
         }
-        if version >= FIRST_WITH_LEADER && has_error(&response) {
+        if version >= FIRST_VERSION_WITH_LEADER && has_error(&response) {
             add_current_leaders(&mut response, &cache.topics(), &cache.node.listener);
         }
         response
@@ -297,7 +305,7 @@ impl DelayedProduce {
 
 fn partition_at(
     response: &mut ProduceResponse,
-    (topic, partition): Position,
+    (topic, partition): ResponsePosition,
 ) -> Option<&mut PartitionProduceResponse> {
     response.responses.get_mut(topic)?.partition_responses.get_mut(partition)
 }
@@ -328,7 +336,11 @@ fn add_current_leaders(response: &mut ProduceResponse, topics: &Topics, listener
 }
 
 /// Whether to drop the current response for `--drop-responses`. Counts the drop.
-pub(super) fn should_drop_response(faults: &Faults, stats: &Stats, peer: &Peer) -> bool {
+pub(super) fn should_drop_response(
+    faults: &ResponseFaults,
+    stats: &Stats,
+    peer: &ConnectionState,
+) -> bool {
     let is_dropped = faults.should_drop_response();
     if is_dropped {
         stats.responses_dropped.add(1);
@@ -374,7 +386,7 @@ fn find_topic<'a>(
     name: &str,
     id: TopicId,
 ) -> Result<&'a Topic, ApiError> {
-    let (topic, unknown) = if version >= FIRST_WITH_IDS {
+    let (topic, unknown) = if version >= FIRST_VERSION_WITH_TOPIC_IDS {
         let topic = topics.by_id(id);
         (topic, ApiError::new(ErrorCode::UnknownTopicId, "no topic has this id"))
     } else {

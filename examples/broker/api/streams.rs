@@ -5,7 +5,7 @@ use super::{InternalTopicCreator, close, detach_header};
 use crate::coordinator::Coordinators;
 use crate::metadata::MetadataSource;
 use crate::net::Frame;
-use crate::net::server::{Peer, RequestOutcome};
+use crate::net::server::{ConnectionState, RequestOutcome};
 use crate::storage::Priority;
 use crate::tasks::block_if_large;
 use bytes::{Bytes, BytesMut};
@@ -19,10 +19,10 @@ use kafka_protocol::messages::RequestHeader;
 use std::sync::Arc;
 
 pub(super) async fn handle(
-    source: &MetadataSource,
+    metadata_source: &MetadataSource,
     coordinators: &Coordinators,
     internal_topics: &Arc<InternalTopicCreator>,
-    peer: &Peer,
+    peer: &ConnectionState,
     api: StreamsApi,
     preamble: Preamble,
     frame: Bytes,
@@ -31,7 +31,8 @@ pub(super) async fn handle(
         Ok(decoded) => decoded,
         Err(error) => return close(peer, format_args!("invalid {} request: {error}", api.name())),
     };
-    let mut response = respond(source, coordinators, peer, &detach_header(header), request).await;
+    let mut response =
+        respond(metadata_source, coordinators, peer, &detach_header(header), request).await;
     if let Some(heartbeat) = response.heartbeat_mut() {
         internal_topics.request(heartbeat);
     }
@@ -44,21 +45,21 @@ pub(super) async fn handle(
 }
 
 async fn respond(
-    source: &MetadataSource,
+    metadata_source: &MetadataSource,
     coordinators: &Coordinators,
-    peer: &Peer,
+    peer: &ConnectionState,
     header: &RequestHeader,
     request: StreamsRequest,
 ) -> StreamsResponse {
-    if source.cache().topics().image().feature(FEATURE.0) < 1 {
+    if metadata_source.cache().topics().image().feature(FEATURE.0) < 1 {
         return request.error_response(ErrorCode::UnsupportedVersion);
     }
     // Members can leave even when the broker's storage is full.
-    let leaves = matches!(&request, StreamsRequest::Heartbeat(it) if it.member_epoch < 0);
-    let priority = if leaves { Priority::Cleanup } else { Priority::Normal };
-    let topics = ensure_offsets_topic(source, source.cache().topics());
+    let is_leaving = matches!(&request, StreamsRequest::Heartbeat(it) if it.member_epoch < 0);
+    let priority = if is_leaving { Priority::Cleanup } else { Priority::Normal };
+    let topics = ensure_offsets_topic(metadata_source, metadata_source.cache().topics());
     let mut exchange = Exchange::streams(request, &context(&topics, peer, header));
     drop(topics);
     coordinators.run(&mut exchange, priority).await;
-    exchange.into_response(&context(&source.cache().topics(), peer, header))
+    exchange.into_response(&context(&metadata_source.cache().topics(), peer, header))
 }

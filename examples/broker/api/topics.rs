@@ -6,7 +6,7 @@ use crate::api_error::ApiError;
 use crate::config::TopicConfig;
 use crate::config::definitions::DEFINITIONS;
 use crate::metadata::LocalController;
-use crate::metadata::local::topics::{self, DEFAULT};
+use crate::metadata::local::topics::{self, USE_DEFAULT_PARTITIONS};
 use kafka_coordination::{ErrorCode, TopicId};
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::create_topics_response::{
@@ -20,7 +20,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 
 /// The first version of `DeleteTopics` that accepts topic ids.
-const FIRST_WITH_IDS: i16 = 6;
+const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 6;
 /// The maximum number of partitions that one request may create.
 const MAX_NEW_PARTITIONS: i64 = 10_000;
 
@@ -29,7 +29,9 @@ pub(super) fn create(
     request: &CreateTopicsRequest,
 ) -> CreateTopicsResponse {
     let count = |requested: &CreatableTopic| match requested.assignments.len() {
-        0 if requested.num_partitions == DEFAULT => i64::from(local.default_partitions),
+        0 if requested.num_partitions == USE_DEFAULT_PARTITIONS => {
+            i64::from(local.default_partitions)
+        }
         0 => requested.num_partitions.max(0).into(),
         assigned => i64::try_from(assigned).unwrap_or(i64::MAX),
     };
@@ -86,7 +88,7 @@ pub(super) fn delete(
     version: i16,
     request: DeleteTopicsRequest,
 ) -> DeleteTopicsResponse {
-    let requested: Vec<_> = if version < FIRST_WITH_IDS {
+    let requested: Vec<_> = if version < FIRST_VERSION_WITH_TOPIC_IDS {
         let by_name = |name| DeleteTopicState::default().with_name(Some(name));
         request.topic_names.into_iter().map(by_name).collect()
     } else {

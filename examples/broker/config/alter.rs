@@ -2,14 +2,14 @@
 
 use super::definitions::Definition;
 use super::value::list_items;
-use super::{ConfigOverrides, Defaults};
+use super::{BrokerDefaults, ConfigOverrides};
 
 /// The maximum length of a config value, in bytes.
-const MAX_VALUE: usize = 32_767;
+const MAX_VALUE_BYTES: usize = 32_767;
 
-/// An operation on one config. Kafka: `AlterConfigOp`.
+/// An operation on one config.
 #[derive(Clone, Debug)]
-pub(crate) enum Change {
+pub(crate) enum AlterConfigOp {
     Set(String),
     Delete,
     /// Adds items to a list, skipping duplicates.
@@ -18,12 +18,12 @@ pub(crate) enum Change {
     Subtract(String),
 }
 
-impl Change {
+impl AlterConfigOp {
     /// Applies the change. The error is Kafka's message.
     pub(crate) fn apply(
         self,
         definitions: &'static [Definition],
-        defaults: &Defaults,
+        defaults: &BrokerDefaults,
         overrides: &mut ConfigOverrides,
         name: &str,
     ) -> Result<(), String> {
@@ -34,7 +34,7 @@ impl Change {
                 return Ok(());
             }
             Self::Append(added) => {
-                let mut list = list(definitions, defaults, overrides, name, "APPEND")?;
+                let mut list = current_items(definitions, defaults, overrides, name, "APPEND")?;
                 for part in list_items(&added).map(str::to_owned) {
                     if !list.contains(&part) {
                         list.push(part);
@@ -43,14 +43,14 @@ impl Change {
                 list.join(",")
             }
             Self::Subtract(removed) => {
-                let mut list = list(definitions, defaults, overrides, name, "SUBTRACT")?;
+                let mut list = current_items(definitions, defaults, overrides, name, "SUBTRACT")?;
                 list.retain(|part| !list_items(&removed).any(|item| item == part));
                 list.join(",")
             }
         };
-        if value.len() > MAX_VALUE {
+        if value.len() > MAX_VALUE_BYTES {
             return Err(format!(
-                "The configuration value cannot be added because it exceeds the maximum value size of {MAX_VALUE} bytes."
+                "The configuration value cannot be added because it exceeds the maximum value size of {MAX_VALUE_BYTES} bytes."
             ));
         }
         overrides.insert(name.to_owned(), value);
@@ -59,9 +59,9 @@ impl Change {
 }
 
 /// The items of a config whose type is `LIST`.
-fn list(
+fn current_items(
     definitions: &'static [Definition],
-    defaults: &Defaults,
+    defaults: &BrokerDefaults,
     overrides: &ConfigOverrides,
     name: &str,
     operation: &str,

@@ -1,12 +1,14 @@
 //! The definitions of the topic configs of Apache Kafka 4.4.0.
 
-use super::value::Kind::{self, Boolean, GzipLevel, Int, ListOf, Long, OneOf, Ratio, Replicas};
+use super::value::ConfigType::{
+    self, Boolean, GzipLevel, Int, ListOf, Long, OneOf, Ratio, Replicas,
+};
 
 /// The definition of a topic or group config. Kafka: `ConfigDef.ConfigKey`.
 #[derive(Debug)]
 pub(crate) struct Definition {
     pub(crate) name: &'static str,
-    pub(crate) kind: Kind,
+    pub(crate) kind: ConfigType,
     /// The default value. It applies unless the topic, the group or the broker overrides it.
     pub(crate) default: &'static str,
     /// The broker config that supplies the default value.
@@ -17,8 +19,8 @@ pub(crate) struct Definition {
 }
 
 const INT_MAX: i32 = i32::MAX;
-const DAY: &str = "86400000";
-const WEEK: &str = "604800000";
+const DAY_MS: &str = "86400000";
+const WEEK_MS: &str = "604800000";
 const LONG_MAX: &str = "9223372036854775807";
 
 /// All topic configs, sorted by name.
@@ -31,11 +33,11 @@ pub(crate) const DEFINITIONS: &[Definition] = &[
         .documentation("The gzip compression level. This broker uses a fixed level."),
     with_synonym("compression.lz4.level", Int(1, 17), "9", "compression.lz4.level")
         .documentation("The LZ4 compression level. This broker uses a fixed level."),
-    with_synonym("compression.type", OneOf(COMPRESSIONS), "producer", "compression.type")
+    with_synonym("compression.type", OneOf(COMPRESSION_TYPES), "producer", "compression.type")
         .documentation("The compression codec of the log; 'producer' keeps the producer's codec."),
     with_synonym("compression.zstd.level", Int(-131_072, 22), "3", "compression.zstd.level")
         .documentation("The Zstandard compression level. This broker uses a fixed level."),
-    with_synonym("delete.retention.ms", Long(0), DAY, "log.cleaner.delete.retention.ms")
+    with_synonym("delete.retention.ms", Long(0), DAY_MS, "log.cleaner.delete.retention.ms")
         .documentation("How long compaction retains tombstones."),
     new("errors.deadletterqueue.group.enable", Boolean, "false")
         .documentation("Whether share groups may use this topic as a dead-letter queue."),
@@ -83,7 +85,7 @@ pub(crate) const DEFINITIONS: &[Definition] = &[
     .documentation("How far a producer's timestamp may be behind the broker's time."),
     with_synonym(
         "message.timestamp.type",
-        OneOf(TIMESTAMPS),
+        OneOf(TIMESTAMP_TYPES),
         "CreateTime",
         "log.message.timestamp.type",
     )
@@ -111,7 +113,7 @@ pub(crate) const DEFINITIONS: &[Definition] = &[
     ),
     with_synonym("retention.bytes", Long(i64::MIN), "-1", "log.retention.bytes")
         .documentation("The bytes to retain per partition; -1 means no limit."),
-    with_synonym("retention.ms", Long(-1), WEEK, "log.retention.ms")
+    with_synonym("retention.ms", Long(-1), WEEK_MS, "log.retention.ms")
         .with_default_synonym(Some(("log.retention.hours", "168")))
         .documentation("The age at which records are deleted; -1 means no limit."),
     with_synonym("segment.bytes", Int(1 << 20, INT_MAX), "1073741824", "log.segment.bytes")
@@ -121,7 +123,7 @@ pub(crate) const DEFINITIONS: &[Definition] = &[
     with_synonym("segment.jitter.ms", Long(0), "0", "log.roll.jitter.ms")
         .with_default_synonym(None)
         .documentation("The maximum jitter subtracted from segment.ms. This broker ignores it."),
-    with_synonym("segment.ms", Long(1), WEEK, "log.roll.ms")
+    with_synonym("segment.ms", Long(1), WEEK_MS, "log.roll.ms")
         .with_default_synonym(None)
         .documentation("The maximum time span of a segment, after which a new segment is rolled."),
     with_synonym(
@@ -133,15 +135,15 @@ pub(crate) const DEFINITIONS: &[Definition] = &[
     .documentation("Whether a replica outside the ISR may be elected leader, risking data loss."),
 ];
 
-const COMPRESSIONS: &[&str] = &["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"];
-const TIMESTAMPS: &[&str] = &["CreateTime", "LogAppendTime"];
+const COMPRESSION_TYPES: &[&str] = &["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"];
+const TIMESTAMP_TYPES: &[&str] = &["CreateTime", "LogAppendTime"];
 
 /// Finds a topic config by name.
 pub(crate) fn find(name: &str) -> Option<&'static Definition> {
     Definition::find(DEFINITIONS, name)
 }
 
-pub(super) const fn new(name: &'static str, kind: Kind, default: &'static str) -> Definition {
+pub(super) const fn new(name: &'static str, kind: ConfigType, default: &'static str) -> Definition {
     Definition {
         name,
         kind,
@@ -155,7 +157,7 @@ pub(super) const fn new(name: &'static str, kind: Kind, default: &'static str) -
 /// Defines a config whose default comes from a broker config.
 pub(super) const fn with_synonym(
     name: &'static str,
-    kind: Kind,
+    kind: ConfigType,
     default: &'static str,
     broker_synonym: &'static str,
 ) -> Definition {

@@ -4,8 +4,8 @@
 //! group configs are validated and described, but have no effect: the broker has no share groups.
 
 use super::definitions::{Definition, new, with_synonym};
-use super::value::Kind::{AnyString, Boolean, Bounded, Int, ListOf, OffsetReset, OneOf};
-use super::{ConfigOverrides, Defaults};
+use super::value::ConfigType::{AnyString, Boolean, Bounded, Int, ListOf, OffsetReset, OneOf};
+use super::{BrokerDefaults, ConfigOverrides};
 use kafka_coordination::group::GroupSettings;
 use kafka_coordination::group::streams::StreamsSettings;
 
@@ -20,10 +20,10 @@ pub(crate) const DEFAULT_HEARTBEAT_MS: i32 = 5_000;
 /// `group.consumer.max.heartbeat.interval.ms`.
 const HEARTBEAT_BOUNDS: (i32, i32) = (5_000, 15_000);
 
-const NO_SHARE_GROUPS: &str = "For share groups, which this broker does not have.";
+const SHARE_GROUP_DOC: &str = "For share groups, which this broker does not have.";
 
 /// A config whose default is the broker's config of the same name with the prefix `group.`.
-macro_rules! inherited {
+macro_rules! with_group_synonym {
     ($name:literal, $kind:expr, $default:literal, $documentation:expr) => {
         with_synonym($name, $kind, $default, concat!("group.", $name)).documentation($documentation)
     };
@@ -34,25 +34,25 @@ macro_rules! without_broker_synonym {
     ($name:expr, $kind:expr, $default:literal) => {
         new($name, $kind, $default)
             .with_default_synonym(Some(($name, $default)))
-            .documentation(NO_SHARE_GROUPS)
+            .documentation(SHARE_GROUP_DOC)
     };
 }
 
 /// All group configs, sorted by name.
 pub(crate) const DEFINITIONS: &[Definition] = &[
-    inherited!(
+    with_group_synonym!(
         "consumer.assignment.interval.ms",
         Bounded(0, 15_000),
         "1000",
         "The minimum time between two assignments of a consumer group."
     ),
-    inherited!(
+    with_group_synonym!(
         "consumer.heartbeat.interval.ms",
         Bounded(HEARTBEAT_BOUNDS.0, HEARTBEAT_BOUNDS.1),
         "5000",
         "How often the members of a consumer group send heartbeats."
     ),
-    inherited!(
+    with_group_synonym!(
         "consumer.session.timeout.ms",
         Bounded(45_000, 60_000),
         "45000",
@@ -60,16 +60,41 @@ pub(crate) const DEFINITIONS: &[Definition] = &[
     ),
     without_broker_synonym!("errors.deadletterqueue.copy.record.enable", Boolean, "false"),
     without_broker_synonym!(DEAD_LETTER_TOPIC, AnyString, ""),
-    inherited!("share.assignment.interval.ms", Bounded(0, 15_000), "1000", NO_SHARE_GROUPS),
+    with_group_synonym!(
+        "share.assignment.interval.ms",
+        Bounded(0, 15_000),
+        "1000",
+        SHARE_GROUP_DOC
+    ),
     without_broker_synonym!("share.auto.offset.reset", OffsetReset, "latest"),
-    inherited!("share.delivery.count.limit", Bounded(2, 10), "5", NO_SHARE_GROUPS),
-    inherited!("share.heartbeat.interval.ms", Bounded(5_000, 15_000), "5000", NO_SHARE_GROUPS),
+    with_group_synonym!("share.delivery.count.limit", Bounded(2, 10), "5", SHARE_GROUP_DOC),
+    with_group_synonym!(
+        "share.heartbeat.interval.ms",
+        Bounded(5_000, 15_000),
+        "5000",
+        SHARE_GROUP_DOC
+    ),
     without_broker_synonym!("share.isolation.level", OneOf(ISOLATION_LEVELS), "read_uncommitted"),
-    inherited!("share.partition.max.record.locks", Bounded(100, 4_000), "2000", NO_SHARE_GROUPS),
-    inherited!("share.record.lock.duration.ms", Bounded(15_000, 60_000), "30000", NO_SHARE_GROUPS),
+    with_group_synonym!(
+        "share.partition.max.record.locks",
+        Bounded(100, 4_000),
+        "2000",
+        SHARE_GROUP_DOC
+    ),
+    with_group_synonym!(
+        "share.record.lock.duration.ms",
+        Bounded(15_000, 60_000),
+        "30000",
+        SHARE_GROUP_DOC
+    ),
     without_broker_synonym!("share.renew.acknowledge.enable", Boolean, "true"),
-    inherited!("share.session.timeout.ms", Bounded(45_000, 60_000), "45000", NO_SHARE_GROUPS),
-    inherited!(
+    with_group_synonym!(
+        "share.session.timeout.ms",
+        Bounded(45_000, 60_000),
+        "45000",
+        SHARE_GROUP_DOC
+    ),
+    with_group_synonym!(
         "streams.assignment.interval.ms",
         Bounded(0, 15_000),
         "1000",
@@ -77,31 +102,31 @@ pub(crate) const DEFINITIONS: &[Definition] = &[
     ),
     with_synonym("streams.assignor.name", OneOf(&["sticky"]), "sticky", "group.streams.assignors")
         .documentation("The assignor of a streams group's tasks."),
-    inherited!(
+    with_group_synonym!(
         "streams.heartbeat.interval.ms",
         Bounded(5_000, 15_000),
         "5000",
         "How often the members of a streams group send heartbeats."
     ),
-    inherited!(
+    with_group_synonym!(
         "streams.initial.rebalance.delay.ms",
         Int(0, i32::MAX),
         "3000",
         "How long the first assignment of a streams group waits for more members."
     ),
-    inherited!(
+    with_group_synonym!(
         "streams.num.standby.replicas",
         Int(0, 2),
         "0",
         "The number of standby replicas of each stateful task."
     ),
-    inherited!(
+    with_group_synonym!(
         "streams.rack.aware.assignment.tags",
         ListOf(&[]),
         "",
         "The client tags that each member should have. The sticky assignor ignores them."
     ),
-    inherited!(
+    with_group_synonym!(
         "streams.session.timeout.ms",
         Bounded(45_000, 60_000),
         "45000",
@@ -117,7 +142,10 @@ pub(crate) fn heartbeat_bounds(heartbeat_ms: i32) -> (i32, i32) {
 }
 
 /// Validates the configs of a group. The error is Kafka's message.
-pub(crate) fn validate(defaults: &Defaults, overrides: &ConfigOverrides) -> Result<(), String> {
+pub(crate) fn validate(
+    defaults: &BrokerDefaults,
+    overrides: &ConfigOverrides,
+) -> Result<(), String> {
     for (name, value) in overrides {
         let definition = Definition::find(DEFINITIONS, name)
             .ok_or_else(|| format!("Unknown group config name: {name}"))?;
@@ -131,16 +159,16 @@ pub(crate) fn validate(defaults: &Defaults, overrides: &ConfigOverrides) -> Resu
     Ok(())
 }
 
-fn int(overrides: &ConfigOverrides, name: &str) -> Option<i32> {
+fn int_override(overrides: &ConfigOverrides, name: &str) -> Option<i32> {
     overrides.get(name)?.trim().parse().ok()
 }
 
 /// The configs of a consumer group that the coordinator applies.
 pub(crate) fn for_coordinator(overrides: &ConfigOverrides) -> GroupSettings {
     let mut configs = GroupSettings::default();
-    configs.consumer_assignment_interval_ms = int(overrides, ASSIGNMENT_INTERVAL);
-    configs.consumer_heartbeat_interval_ms = int(overrides, HEARTBEAT_INTERVAL);
-    configs.consumer_session_timeout_ms = int(overrides, SESSION_TIMEOUT);
+    configs.consumer_assignment_interval_ms = int_override(overrides, ASSIGNMENT_INTERVAL);
+    configs.consumer_heartbeat_interval_ms = int_override(overrides, HEARTBEAT_INTERVAL);
+    configs.consumer_session_timeout_ms = int_override(overrides, SESSION_TIMEOUT);
     configs
 }
 
@@ -150,12 +178,13 @@ pub(crate) fn for_streams(overrides: &ConfigOverrides) -> StreamsSettings {
         list.split(',').map(str::trim).filter(|tag| !tag.is_empty()).map(Into::into).collect()
     };
     let mut configs = StreamsSettings::default();
-    configs.assignment_interval_ms = int(overrides, "streams.assignment.interval.ms");
+    configs.assignment_interval_ms = int_override(overrides, "streams.assignment.interval.ms");
     configs.assignor = overrides.get("streams.assignor.name").map(|name| name.trim().into());
-    configs.heartbeat_interval_ms = int(overrides, "streams.heartbeat.interval.ms");
-    configs.initial_rebalance_delay_ms = int(overrides, "streams.initial.rebalance.delay.ms");
+    configs.heartbeat_interval_ms = int_override(overrides, "streams.heartbeat.interval.ms");
+    configs.initial_rebalance_delay_ms =
+        int_override(overrides, "streams.initial.rebalance.delay.ms");
     configs.rack_aware_tags = overrides.get("streams.rack.aware.assignment.tags").map(tags);
-    configs.session_timeout_ms = int(overrides, "streams.session.timeout.ms");
-    configs.standby_replicas = int(overrides, "streams.num.standby.replicas");
+    configs.session_timeout_ms = int_override(overrides, "streams.session.timeout.ms");
+    configs.standby_replicas = int_override(overrides, "streams.num.standby.replicas");
     configs
 }

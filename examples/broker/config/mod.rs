@@ -29,10 +29,10 @@ pub(crate) type ConfigOverrides = BTreeMap<String, String>;
 
 /// The broker-level values that replace Kafka's defaults for topics and groups.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Defaults {
+pub(crate) struct BrokerDefaults {
     static_config: Arc<StaticConfig>,
     /// The metadata image with the dynamic broker configs, and this broker's id.
-    dynamic: Option<(ClusterImage, i32)>,
+    dynamic_configs: Option<(ClusterImage, i32)>,
     /// Whether Kafka's default `retention.ms` applies, as in a cluster. A single node defaults to
     /// -1.
     expires_records: bool,
@@ -41,9 +41,9 @@ pub(crate) struct Defaults {
     heartbeat_ms: i32,
 }
 
-/// Where a config value comes from. Kafka: `ConfigSource`.
+/// Where a config value comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Source {
+pub(crate) enum ConfigSource {
     /// A topic-level override.
     Topic,
     /// A group-level override.
@@ -64,11 +64,11 @@ pub(crate) struct TopicConfig {
     pub(crate) log: LogConfig,
 }
 
-impl Defaults {
+impl BrokerDefaults {
     pub(crate) fn of(args: &Args) -> Self {
         Self {
             static_config: Arc::new(args.static_config()),
-            dynamic: None,
+            dynamic_configs: None,
             expires_records: args.is_clustered(),
             retention_bytes: args.retention_bytes,
             segment_bytes: args.segment_bytes,
@@ -79,13 +79,13 @@ impl Defaults {
     /// Returns these defaults, overridden by the dynamic configs that the image has for this
     /// broker.
     pub(crate) fn with_dynamic_configs(&self, image: &ClusterImage, broker_id: i32) -> Self {
-        Self { dynamic: Some((image.clone(), broker_id)), ..self.clone() }
+        Self { dynamic_configs: Some((image.clone(), broker_id)), ..self.clone() }
     }
 
     /// The value and source of a config that a topic or a group does not override.
-    pub(crate) fn value(&self, definition: &Definition) -> (String, Source) {
+    pub(crate) fn value(&self, definition: &Definition) -> (String, ConfigSource) {
         let first = self.overrides(definition).next();
-        first.unwrap_or_else(|| (definition.default.to_owned(), Source::Default))
+        first.unwrap_or_else(|| (definition.default.to_owned(), ConfigSource::Default))
     }
 
     /// The broker's values that override Kafka's default, by precedence. The controller does not
@@ -93,33 +93,38 @@ impl Defaults {
     pub(crate) fn overrides(
         &self,
         definition: &Definition,
-    ) -> impl Iterator<Item = (String, Source)> + use<> {
-        let dynamic = |source| {
-            let (image, id) = self.dynamic.as_ref()?;
+    ) -> impl Iterator<Item = (String, ConfigSource)> + use<> {
+        let dynamic_value = |source| {
+            let (image, id) = self.dynamic_configs.as_ref()?;
             let resource =
-                if source == Source::DynamicBroker { id.to_string() } else { String::new() };
+                if source == ConfigSource::DynamicBroker { id.to_string() } else { String::new() };
             let value =
                 image.config(ConfigResourceType::BROKER, &resource, definition.broker_synonym?)?;
             definition.kind.check(definition.name, value).ok()?;
             Some((definition.kind.canonical(value), source))
         };
-        let static_value = self.configured(definition).or_else(|| match definition.name {
-            "retention.bytes" => self.retention_bytes.map(|bytes| bytes.to_string()),
-            "retention.ms" if !self.expires_records => Some("-1".to_owned()),
-            "segment.bytes" => Some(self.segment_bytes.to_string()),
-            group::HEARTBEAT_INTERVAL if self.heartbeat_ms != group::DEFAULT_HEARTBEAT_MS => {
-                Some(self.heartbeat_ms.to_string())
-            }
-            _ => None,
-        });
-        let static_value = static_value.map(|value| (value, Source::StaticBroker));
-        [dynamic(Source::DynamicBroker), dynamic(Source::DynamicDefault), static_value]
-            .into_iter()
-            .flatten()
+        let static_value =
+            self.static_synonym_value(definition).or_else(|| match definition.name {
+                "retention.bytes" => self.retention_bytes.map(|bytes| bytes.to_string()),
+                "retention.ms" if !self.expires_records => Some("-1".to_owned()),
+                "segment.bytes" => Some(self.segment_bytes.to_string()),
+                group::HEARTBEAT_INTERVAL if self.heartbeat_ms != group::DEFAULT_HEARTBEAT_MS => {
+                    Some(self.heartbeat_ms.to_string())
+                }
+                _ => None,
+            });
+        let static_value = static_value.map(|value| (value, ConfigSource::StaticBroker));
+        [
+            dynamic_value(ConfigSource::DynamicBroker),
+            dynamic_value(ConfigSource::DynamicDefault),
+            static_value,
+        ]
+        .into_iter()
+        .flatten()
     }
 
     /// The static value of the config's broker synonym, if it is set.
-    fn configured(&self, definition: &Definition) -> Option<String> {
+    fn static_synonym_value(&self, definition: &Definition) -> Option<String> {
         self.static_config.synonym_value(definition.broker_synonym?)
     }
 
@@ -128,9 +133,9 @@ impl Defaults {
     pub(crate) fn resolve(
         &self,
         overrides: &ConfigOverrides,
-        source: Source,
+        source: ConfigSource,
         definition: &Definition,
-    ) -> (String, Source) {
+    ) -> (String, ConfigSource) {
         match overrides.get(definition.name) {
             Some(value) => (definition.kind.canonical(value), source),
             None => self.value(definition),
@@ -164,13 +169,16 @@ pub(crate) fn internal_topic_overrides(name: &str) -> ConfigOverrides {
 
 impl TopicConfig {
     /// Validates a topic's overrides. The error is Kafka's message.
-    pub(crate) fn new(defaults: &Defaults, overrides: ConfigOverrides) -> Result<Self, String> {
+    pub(crate) fn new(
+        defaults: &BrokerDefaults,
+        overrides: ConfigOverrides,
+    ) -> Result<Self, String> {
         for (name, value) in &overrides {
             let definition =
                 find(name).ok_or_else(|| format!("Unknown topic config name: {name}"))?;
             definition.kind.check(name, value)?;
         }
-        let values = Values { defaults, overrides: &overrides };
+        let values = EffectiveValues { defaults, overrides: &overrides };
         let (min, max) =
             (values.long("min.compaction.lag.ms"), values.long("max.compaction.lag.ms"));
         if min > max {
@@ -189,8 +197,8 @@ impl TopicConfig {
 
     /// Builds the config from stored overrides. They are not re-validated: an earlier release
     /// accepted values that this release rejects.
-    pub(crate) fn restore(defaults: &Defaults, overrides: ConfigOverrides) -> Self {
-        let values = Values { defaults, overrides: &overrides };
+    pub(crate) fn restore(defaults: &BrokerDefaults, overrides: ConfigOverrides) -> Self {
+        let values = EffectiveValues { defaults, overrides: &overrides };
         let (validator, log) = (values.validator(), values.log());
         Self { overrides, validator, log }
     }
@@ -212,18 +220,22 @@ impl TopicConfig {
     }
 
     /// The effective value, and its source.
-    pub(crate) fn value(&self, defaults: &Defaults, definition: &Definition) -> (String, Source) {
-        defaults.resolve(&self.overrides, Source::Topic, definition)
+    pub(crate) fn value(
+        &self,
+        defaults: &BrokerDefaults,
+        definition: &Definition,
+    ) -> (String, ConfigSource) {
+        defaults.resolve(&self.overrides, ConfigSource::Topic, definition)
     }
 }
 
 /// Typed access to the effective values of validated configs.
-struct Values<'a> {
-    defaults: &'a Defaults,
+struct EffectiveValues<'a> {
+    defaults: &'a BrokerDefaults,
     overrides: &'a ConfigOverrides,
 }
 
-impl Values<'_> {
+impl EffectiveValues<'_> {
     fn string(&self, name: &str) -> String {
         let value = self.overrides.get(name).map(|value| value.trim().to_owned());
         value.or_else(|| Some(self.defaults.value(find(name)?).0)).unwrap_or_default()
@@ -284,8 +296,8 @@ impl Values<'_> {
     /// topic's `retention.bytes` is the minimum to retain: the log may exceed it by one segment.
     fn retention_bytes(&self, segment_bytes: u64) -> Option<usize> {
         let is_from_flag = |it: &Definition| {
-            self.defaults.value(it).1 == Source::StaticBroker
-                && self.defaults.configured(it).is_none()
+            self.defaults.value(it).1 == ConfigSource::StaticBroker
+                && self.defaults.static_synonym_value(it).is_none()
         };
         if !self.overrides.contains_key("retention.bytes")
             && find("retention.bytes").is_some_and(is_from_flag)

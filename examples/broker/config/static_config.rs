@@ -5,7 +5,7 @@
 
 use super::definitions::DEFINITIONS;
 use super::group::heartbeat_bounds;
-use super::value::Kind::{self, Boolean, Int, Long, OneOf};
+use super::value::ConfigType::{self, Boolean, Int, Long, OneOf};
 use kafka_coordination::group::streams::StreamsConfig;
 use kafka_coordination::group::{GroupConfig, MigrationPolicy};
 use kafka_coordination::partition::{ReplicaSelector, ReplicationConfig};
@@ -14,19 +14,19 @@ use kafka_coordination::transaction::TransactionConfig;
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
-const POSITIVE_INT: Kind = Int(1, i32::MAX);
-const NON_NEGATIVE_INT: Kind = Int(0, i32::MAX);
-const REPLICAS: Kind = Int(1, i16::MAX as i32);
-const SEGMENT: Kind = Int(1 << 20, i32::MAX);
-const RACK_AWARE: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
+const POSITIVE_INT: ConfigType = Int(1, i32::MAX);
+const NON_NEGATIVE_INT: ConfigType = Int(0, i32::MAX);
+const REPLICATION_FACTOR: ConfigType = Int(1, i16::MAX as i32);
+const SEGMENT_BYTES: ConfigType = Int(1 << 20, i32::MAX);
+const RACK_AWARE_SELECTOR: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
 const MINUTE_MS: i64 = 60_000;
 
 /// The supported broker configs, other than the synonyms of topic configs.
-const CONFIGS: &[(&str, Kind)] = &[
+const BROKER_CONFIGS: &[(&str, ConfigType)] = &[
     ("auto.create.topics.enable", Boolean),
     ("broker.heartbeat.interval.ms", POSITIVE_INT),
-    ("broker.rack", Kind::AnyString),
-    ("default.replication.factor", REPLICAS),
+    ("broker.rack", ConfigType::AnyString),
+    ("default.replication.factor", REPLICATION_FACTOR),
     ("group.consumer.assignment.interval.ms", Int(0, 15_000)),
     ("group.consumer.heartbeat.interval.ms", POSITIVE_INT),
     ("group.consumer.max.size", POSITIVE_INT),
@@ -59,8 +59,8 @@ const CONFIGS: &[(&str, Kind)] = &[
     ("offsets.retention.check.interval.ms", Long(1)),
     ("offsets.retention.minutes", POSITIVE_INT),
     ("offsets.topic.num.partitions", POSITIVE_INT),
-    ("offsets.topic.replication.factor", REPLICAS),
-    ("offsets.topic.segment.bytes", SEGMENT),
+    ("offsets.topic.replication.factor", REPLICATION_FACTOR),
+    ("offsets.topic.segment.bytes", SEGMENT_BYTES),
     ("producer.id.expiration.ms", POSITIVE_INT),
     ("replica.fetch.backoff.ms", NON_NEGATIVE_INT),
     ("replica.fetch.max.bytes", POSITIVE_INT),
@@ -68,13 +68,13 @@ const CONFIGS: &[(&str, Kind)] = &[
     ("replica.fetch.response.max.bytes", POSITIVE_INT),
     ("replica.fetch.wait.max.ms", NON_NEGATIVE_INT),
     ("replica.lag.time.max.ms", Long(2)),
-    ("replica.selector.class", OneOf(&[RACK_AWARE])),
+    ("replica.selector.class", OneOf(&[RACK_AWARE_SELECTOR])),
     ("transaction.max.timeout.ms", POSITIVE_INT),
     ("transaction.remove.expired.transaction.cleanup.interval.ms", POSITIVE_INT),
     ("transaction.state.log.min.isr", POSITIVE_INT),
     ("transaction.state.log.num.partitions", POSITIVE_INT),
-    ("transaction.state.log.replication.factor", REPLICAS),
-    ("transaction.state.log.segment.bytes", SEGMENT),
+    ("transaction.state.log.replication.factor", REPLICATION_FACTOR),
+    ("transaction.state.log.segment.bytes", SEGMENT_BYTES),
     ("transactional.id.expiration.ms", POSITIVE_INT),
 ];
 
@@ -99,10 +99,12 @@ pub(super) const TOPIC_CONFIGS: &[&str] = &[
 ];
 
 /// The type of a broker config, or `None` if the broker ignores the config.
-fn kind(name: &str) -> Option<Kind> {
-    let own = CONFIGS.iter().find(|(known, _)| *known == name).map(|(_, kind)| *kind);
+fn config_type(name: &str) -> Option<ConfigType> {
+    let broker_config_type =
+        BROKER_CONFIGS.iter().find(|(known, _)| *known == name).map(|(_, kind)| *kind);
     let mut topic_configs = DEFINITIONS.iter().filter(|it| TOPIC_CONFIGS.contains(&it.name));
-    own.or_else(|| Some(topic_configs.find(|it| it.broker_synonym == Some(name))?.kind))
+    broker_config_type
+        .or_else(|| Some(topic_configs.find(|it| it.broker_synonym == Some(name))?.kind))
 }
 
 /// Parses and validates `KEY=VALUE`.
@@ -111,7 +113,7 @@ pub(crate) fn parse(argument: &str) -> Result<(String, String), String> {
     let (name, value) = pair.ok_or("expected KEY=VALUE, such as log.retention.hours=24")?;
     let name = name.trim();
     // The value of an ignored config is discarded, since it may be a password.
-    let Some(kind) = kind(name) else { return Ok((name.to_owned(), String::new())) };
+    let Some(kind) = config_type(name) else { return Ok((name.to_owned(), String::new())) };
     kind.check(name, value)?;
     Ok((name.to_owned(), kind.canonical(value)))
 }
@@ -129,12 +131,15 @@ impl FromIterator<(String, String)> for StaticConfig {
 impl StaticConfig {
     /// The names of the configs that are set, but that the broker ignores.
     pub(crate) fn ignored(&self) -> impl Iterator<Item = &str> {
-        self.0.keys().map(String::as_str).filter(|name| kind(name).is_none())
+        self.0.keys().map(String::as_str).filter(|name| config_type(name).is_none())
     }
 
     /// The value of a config, if it is set.
     pub(crate) fn get<T: FromStr>(&self, name: &str) -> Option<T> {
-        debug_assert!(kind(name).is_some(), "{name} is not among the configs that have an effect");
+        debug_assert!(
+            config_type(name).is_some(),
+            "{name} is not among the configs that have an effect"
+        );
         self.0.get(name)?.parse().ok()
     }
 
@@ -162,7 +167,7 @@ impl StaticConfig {
             "log.roll.ms" => in_units("log.roll.hours", 60 * MINUTE_MS),
             _ => None,
         };
-        let configured = self.0.get(name).filter(|_| kind(name).is_some());
+        let configured = self.0.get(name).filter(|_| config_type(name).is_some());
         configured.cloned().or_else(|| converted.map(|ms| ms.to_string()))
     }
 

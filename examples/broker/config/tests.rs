@@ -1,8 +1,10 @@
 //! Tests the effect of each config on a topic, and Kafka's error messages for invalid values.
 
-use super::alter::Change;
+use super::alter::AlterConfigOp;
 use super::definitions::{DEFINITIONS, find};
-use super::{ConfigOverrides, Defaults, Source, TopicConfig, group, internal_topic_overrides};
+use super::{
+    BrokerDefaults, ConfigOverrides, ConfigSource, TopicConfig, group, internal_topic_overrides,
+};
 use crate::args::Args;
 use crate::internal::{OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC};
 use crate::records::batch_fields;
@@ -11,8 +13,8 @@ use crate::self_test::client;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::producer::{Compression, TimestampType};
 
-fn defaults() -> Defaults {
-    Defaults::of(&Args::default())
+fn defaults() -> BrokerDefaults {
+    BrokerDefaults::of(&Args::default())
 }
 
 fn overrides(pairs: &[(&str, &str)]) -> ConfigOverrides {
@@ -137,7 +139,7 @@ fn unusual_valid_values_are_normalized_as_in_kafka() {
 fn every_group_default_is_valid() {
     assert!(group::DEFINITIONS.is_sorted_by_key(|definition| definition.name));
     for heartbeat_ms in [100, 5_000, 20_000] {
-        let defaults = Defaults::of(&Args { heartbeat_ms, ..Args::default() });
+        let defaults = BrokerDefaults::of(&Args { heartbeat_ms, ..Args::default() });
         for definition in group::DEFINITIONS {
             let (value, _) = defaults.value(definition);
             group::validate(&defaults, &overrides(&[(definition.name, &value)])).unwrap();
@@ -148,12 +150,12 @@ fn every_group_default_is_valid() {
 #[test]
 fn each_topic_config_has_its_source() {
     let args = Args { retention_bytes: Some(5_000), ..Args::default() };
-    let defaults = Defaults::of(&args);
+    let defaults = BrokerDefaults::of(&args);
     let config = TopicConfig::new(&defaults, overrides(&[("retention.ms", "7")])).unwrap();
     let value = |name| config.value(&defaults, find(name).unwrap());
-    assert_eq!(value("retention.ms"), ("7".to_owned(), Source::Topic));
-    assert_eq!(value("retention.bytes"), ("5000".to_owned(), Source::StaticBroker));
-    assert_eq!(value("max.message.bytes"), ("1048588".to_owned(), Source::Default));
+    assert_eq!(value("retention.ms"), ("7".to_owned(), ConfigSource::Topic));
+    assert_eq!(value("retention.bytes"), ("5000".to_owned(), ConfigSource::StaticBroker));
+    assert_eq!(value("max.message.bytes"), ("1048588".to_owned(), ConfigSource::Default));
 }
 
 #[test]
@@ -192,7 +194,7 @@ fn retention_follows_the_cleanup_policy() {
 
 #[test]
 fn internal_topics_are_compacted_regardless_of_broker_retention() {
-    let defaults = Defaults::of(&Args { retention_bytes: Some(1), ..Args::default() });
+    let defaults = BrokerDefaults::of(&Args { retention_bytes: Some(1), ..Args::default() });
     for name in [OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC] {
         let log = TopicConfig::new(&defaults, internal_topic_overrides(name)).unwrap().log;
         assert!(log.compaction.is_some() && log.retention_bytes.is_none(), "{name}");
@@ -282,18 +284,22 @@ fn records_get_the_compression_type_of_the_topic() {
 fn configs_are_altered_incrementally() {
     let defaults = defaults();
     let mut topic = overrides(&[("retention.ms", "5")]);
-    let mut apply = |change: Change, name: &str| {
+    let mut apply = |change: AlterConfigOp, name: &str| {
         change.apply(DEFINITIONS, &defaults, &mut topic, name).map(|()| topic.get(name).cloned())
     };
     let some = |value: &str| Ok(Some(value.to_owned()));
     let policy = "cleanup.policy";
-    assert_eq!(apply(Change::Append("compact,delete".to_owned()), policy), some("delete,compact"));
-    assert_eq!(apply(Change::Subtract("delete".to_owned()), policy), some("compact"));
-    assert_eq!(apply(Change::Set("6".to_owned()), "retention.ms"), some("6"));
-    assert_eq!(apply(Change::Delete, "retention.ms"), Ok(None));
-    for (change, operation) in
-        [(Change::Append("1".to_owned()), "APPEND"), (Change::Subtract("1".to_owned()), "SUBTRACT")]
-    {
+    assert_eq!(
+        apply(AlterConfigOp::Append("compact,delete".to_owned()), policy),
+        some("delete,compact")
+    );
+    assert_eq!(apply(AlterConfigOp::Subtract("delete".to_owned()), policy), some("compact"));
+    assert_eq!(apply(AlterConfigOp::Set("6".to_owned()), "retention.ms"), some("6"));
+    assert_eq!(apply(AlterConfigOp::Delete, "retention.ms"), Ok(None));
+    for (change, operation) in [
+        (AlterConfigOp::Append("1".to_owned()), "APPEND"),
+        (AlterConfigOp::Subtract("1".to_owned()), "SUBTRACT"),
+    ] {
         let expected =
             format!("Can't {operation} to key retention.ms because its type is not LIST.");
         assert_eq!(apply(change, "retention.ms"), Err(expected));
@@ -304,17 +310,17 @@ fn configs_are_altered_incrementally() {
 fn static_configs_are_the_defaults_of_topics() {
     let value = |configs: &[&str], name: &str| {
         let config = configs.iter().map(|it| super::static_config::parse(it).unwrap()).collect();
-        let defaults = Defaults::of(&Args { config, ..Args::default() });
+        let defaults = BrokerDefaults::of(&Args { config, ..Args::default() });
         defaults.value(find(name).unwrap())
     };
-    let from_broker = |value: &str| (value.to_owned(), Source::StaticBroker);
+    let from_broker = |value: &str| (value.to_owned(), ConfigSource::StaticBroker);
     let (hours, ms) = ("log.retention.hours=2", "log.retention.ms= 5");
     assert_eq!(value(&[hours], "retention.ms"), from_broker("7200000"));
     assert_eq!(value(&[ms, hours], "retention.ms"), from_broker("5"));
     assert_eq!(value(&["log.retention.minutes=-1", hours], "retention.ms"), from_broker("-1"));
     assert_eq!(value(&["message.max.bytes=9"], "max.message.bytes"), from_broker("9"));
     let ignored = value(&["log.preallocate=true"], "preallocate");
-    assert_eq!(ignored, ("false".to_owned(), Source::Default));
+    assert_eq!(ignored, ("false".to_owned(), ConfigSource::Default));
 }
 
 #[test]

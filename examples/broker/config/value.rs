@@ -5,7 +5,7 @@ use std::collections::HashSet;
 
 /// The type and valid range of a config value.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Kind {
+pub(crate) enum ConfigType {
     Boolean,
     /// An `INT` with its minimum and maximum.
     Int(i32, i32),
@@ -29,7 +29,7 @@ pub(crate) enum Kind {
     Replicas,
 }
 
-impl Kind {
+impl ConfigType {
     /// The id of Kafka's `ConfigType`.
     pub(crate) const fn id(self) -> i8 {
         match self {

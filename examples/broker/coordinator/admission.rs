@@ -22,7 +22,7 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(20);
 const RETRY_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The `AddPartitionsToTxn` version that is used when the coordinator is on this broker.
-const VERSION: i16 = 5;
+const ADD_PARTITIONS_VERSION: i16 = 5;
 
 impl Coordinators {
     /// Verifies or adds the partitions of one `Produce` request, in one `AddPartitionsToTxn` call
@@ -36,13 +36,14 @@ impl Coordinators {
         transactional_id: &str,
         admissions: &[&Admission],
     ) -> Vec<ErrorCode> {
-        let adds =
+        let adds_partitions =
             |it: &&Admission| it.with_request(transactional_id, |_, verify_only| !verify_only);
-        let (adds, deadline) = (admissions.iter().any(adds), Instant::now() + RETRY_TIMEOUT);
+        let (adds_partitions, deadline) =
+            (admissions.iter().any(adds_partitions), Instant::now() + RETRY_TIMEOUT);
         loop {
             let codes = self.send_admissions(transactional_id, admissions).await;
             let is_concurrent = codes.contains(&ErrorCode::ConcurrentTransactions);
-            if !(adds && is_concurrent) || Instant::now() >= deadline {
+            if !(adds_partitions && is_concurrent) || Instant::now() >= deadline {
                 return codes;
             }
             sleep(RETRY_BACKOFF).await;
@@ -77,7 +78,7 @@ impl Coordinators {
         topics: &Topics,
         request: AddPartitionsToTxnRequest,
     ) -> Option<AddPartitionsToTxnResponse> {
-        let header = RequestHeader::default().with_request_api_version(VERSION);
+        let header = RequestHeader::default().with_request_api_version(ADD_PARTITIONS_VERSION);
         let partitions = topics.coordinator_partition_count(CoordinatorType::Transaction);
         let context =
             Context::new(&header, Ipv4Addr::LOCALHOST.into(), topics.image(), 0, partitions);

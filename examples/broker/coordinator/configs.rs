@@ -7,7 +7,7 @@ use kafka_coordination::topology::{Fencing, Plugin, TopologyConfig};
 use kafka_coordination::transaction::{TransactionConfig, TransactionConfigError};
 
 /// The maximum number of transactional ids per coordinator, since clients choose the ids.
-const MAX_IDS: usize = 100_000;
+const MAX_TRANSACTIONAL_IDS: usize = 100_000;
 
 /// The timeout of a plugin call. A call that `--stall-plugin` has stalled blocks its group this
 /// long.
@@ -42,7 +42,9 @@ pub(super) fn topology(args: &Args) -> TopologyConfig {
 }
 
 pub(super) fn transactions(args: &Args) -> Result<TransactionConfig, TransactionConfigError> {
-    let config =
-        args.static_config().transactions(TransactionConfig::default()).with_ids_max(MAX_IDS);
+    let config = args
+        .static_config()
+        .transactions(TransactionConfig::default())
+        .with_ids_max(MAX_TRANSACTIONAL_IDS);
     config.validate().map(|()| config)
 }

@@ -128,7 +128,7 @@ impl Coordinator for Groups {
         context: &Arc<CoordinatorContext<Self>>,
         outputs: Vec<GroupOutput>,
     ) -> Vec<GroupOutput> {
-        let mut next = Vec::new();
+        let mut new_outputs = Vec::new();
         for output in outputs {
             let GroupOutput::ResolveRegexes { group_id, regexes, .. } = output else {
                 error!(?output, "the group coordinator's output is not executed");
@@ -136,13 +136,13 @@ impl Coordinator for Groups {
             };
             let Some(image) = context.inspect(|groups| groups.image.clone()) else { break };
             regexes::resolve(&group_id, &regexes, &image, context.clock.timestamp(), |resolved| {
-                next.extend(context.poll_after(Priority::Normal, |groups| {
+                new_outputs.extend(context.poll_after(Priority::Normal, |groups| {
                     groups.with_env(|it, env| {
                         it.coordinator().resolved(&group_id, resolved, env);
                     });
                 }));
             });
         }
-        next
+        new_outputs
     }
 }

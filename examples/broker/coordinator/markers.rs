@@ -20,9 +20,9 @@ use tracing::error;
 
 /// The delay before a failed marker is reported. The coordinator retries immediately, and without
 /// the delay the metadata might still have the same leader.
-const BACKOFF: Duration = Duration::from_millis(50);
+const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
-const WRITTEN: MarkOutcome = MarkOutcome::Answered(ErrorCode::None);
+const MARKER_WRITTEN: MarkOutcome = MarkOutcome::Answered(ErrorCode::None);
 
 /// A weak reference to the transaction coordinator that has sent a marker.
 #[derive(Clone, Debug, Default)]
@@ -46,9 +46,9 @@ impl MarkerRouter {
         context: &Arc<CoordinatorContext<Transactions>>,
         outputs: Vec<TransactionOutput>,
     ) -> Vec<TransactionOutput> {
-        let (topics, source) = (self.cache.topics(), CoordinatorRef(Arc::downgrade(context)));
-        let (mut results, mut waiting) = (Vec::new(), Vec::new());
-        let mut remote: BTreeMap<i32, Vec<_>> = BTreeMap::new();
+        let (topics, coordinator) = (self.cache.topics(), CoordinatorRef(Arc::downgrade(context)));
+        let (mut results, mut pending_markers) = (Vec::new(), Vec::new());
+        let mut remote_markers: BTreeMap<i32, Vec<_>> = BTreeMap::new();
         for output in outputs {
             let TransactionOutput::WriteMarker { mark, marker, partition } = output else {
                 error!(?output, "the transaction coordinator's output is not executed");
@@ -61,7 +61,7 @@ impl MarkerRouter {
                 None => results.push((mark, partition, MarkOutcome::Deleted)),
                 Some(None) => results.push((mark, partition, MarkOutcome::Lost)),
                 Some(Some(leader_id)) if leader_id != self.cache.node.id => {
-                    remote.entry(leader_id).or_default().push((mark, marker, partition));
+                    remote_markers.entry(leader_id).or_default().push((mark, marker, partition));
                 }
                 Some(Some(_)) => {
                     let call = Call::write_marker(marker, partition.clone());
@@ -69,30 +69,31 @@ impl MarkerRouter {
                         .try_reply()
                     {
                         Ok(reply) => results.push((mark, partition, reply.into())),
-                        Err(pending) => waiting.push((mark, partition, pending)),
+                        Err(pending) => pending_markers.push((mark, partition, pending)),
                     }
                 }
             }
         }
-        for (leader_id, markers) in remote {
-            self.channels.send_markers(leader_id, &source, markers);
+        for (leader_id, markers) in remote_markers {
+            self.channels.send_markers(leader_id, &coordinator, markers);
         }
-        if !waiting.is_empty() {
-            self.spawner.spawn(source.clone().await_markers(waiting));
+        if !pending_markers.is_empty() {
+            self.spawner.spawn(coordinator.clone().await_markers(pending_markers));
         }
-        self.delay_failures(&source, &mut results);
+        self.delay_failures(&coordinator, &mut results);
         report(context, &results)
     }
 
     /// Removes the failures from `results`, and reports them after the backoff.
-    fn delay_failures(&self, source: &CoordinatorRef, results: &mut Vec<MarkerResult>) {
-        let has_failed = |it: &mut MarkerResult| !matches!(it.2, WRITTEN | MarkOutcome::Deleted);
+    fn delay_failures(&self, coordinator: &CoordinatorRef, results: &mut Vec<MarkerResult>) {
+        let has_failed =
+            |it: &mut MarkerResult| !matches!(it.2, MARKER_WRITTEN | MarkOutcome::Deleted);
         let failed: Vec<_> = results.extract_if(.., has_failed).collect();
         if !failed.is_empty() {
-            let source = source.clone();
+            let coordinator = coordinator.clone();
             self.spawner.spawn(async move {
-                sleep(BACKOFF).await;
-                if let Some(context) = source.0.upgrade() {
+                sleep(RETRY_BACKOFF).await;
+                if let Some(context) = coordinator.0.upgrade() {
                     context.execute(report(&context, &failed));
                 }
             });
@@ -107,9 +108,9 @@ impl PartialEq for CoordinatorRef {
 }
 
 impl CoordinatorRef {
-    async fn await_markers(self, waiting: Vec<(MarkId, TopicPartition, PendingReply)>) {
+    async fn await_markers(self, pending_markers: Vec<(MarkId, TopicPartition, PendingReply)>) {
         let mut results = Vec::new();
-        for (mark, partition, pending) in waiting {
+        for (mark, partition, pending) in pending_markers {
             results.push((mark, partition, pending.reply().await.into()));
         }
         self.report(results);

@@ -30,7 +30,7 @@ pub(super) fn import_transactions(
     let topics = coordinators.cache.topics();
     let mut transactions = BTreeMap::new();
     for record in &records {
-        let (id, entry) = read(record, &topics, now).ok_or_else(|| {
+        let (id, entry) = parse_journal_record(record, &topics, now).ok_or_else(|| {
             io::Error::new(io::ErrorKind::InvalidData, format!("no transaction: {record}"))
         })?;
         transactions.insert(id, entry);
@@ -61,7 +61,7 @@ pub(super) fn import_transactions(
 }
 
 /// Parses a journal record into its transactional id and transaction metadata.
-fn read<'r>(
+fn parse_journal_record<'r>(
     record: &'r Value,
     topics: &Topics,
     now: Timestamp,

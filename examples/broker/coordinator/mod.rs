@@ -38,7 +38,7 @@ use kafka_coordination::wire::dispatch::{AdmissionCall, Call, Exchange, Reply};
 use kafka_coordination::{Clock, ErrorCode, SystemClock, partition_of};
 use markers::MarkerRouter;
 use plugin::Plugin;
-pub(crate) use plugin::Stall;
+pub(crate) use plugin::StallPoint;
 pub(crate) use regexes::is_valid_regex;
 use runtime::CoordinatorRuntime;
 use std::error::Error;
@@ -48,7 +48,7 @@ use tokio::sync::oneshot::Receiver;
 use transactions::Transactions;
 
 /// The subdirectory of the data directory in which the plugin stores topology descriptions.
-const DESCRIPTIONS: &str = "topology-descriptions";
+const TOPOLOGY_DESCRIPTIONS_DIR: &str = "topology-descriptions";
 
 /// The coordinators of this broker.
 #[derive(Debug)]
@@ -75,7 +75,10 @@ impl Coordinators {
         let is_clustered = args.is_clustered();
         let root = args.data_dir.as_ref().filter(|_| !is_clustered);
         let shared = groups::Shared {
-            plugin: Plugin::open(root.map(|root| root.join(DESCRIPTIONS)), args.stall_plugin)?,
+            plugin: Plugin::open(
+                root.map(|root| root.join(TOPOLOGY_DESCRIPTIONS_DIR)),
+                args.stall_plugin,
+            )?,
             config: configs::groups(args)?,
             topology: configs::topology(args),
             bytes_max: limits.groups,

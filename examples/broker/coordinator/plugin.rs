@@ -22,14 +22,14 @@ use std::{fs, io};
 use tracing::warn;
 
 /// The size limits for one description with its group id, and for all descriptions.
-const MAX_BYTES: usize = 1 << 20;
+const MAX_DESCRIPTION_BYTES: usize = 1 << 20;
 const MAX_TOTAL_BYTES: usize = 32 << 20;
 /// The memory overhead that is counted for each description.
-const OVERHEAD: usize = 256;
+const DESCRIPTION_OVERHEAD_BYTES: usize = 256;
 
 /// When `--stall-plugin` stalls a call that stores or deletes a description.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Stall {
+pub(crate) enum StallPoint {
     Before,
     After,
 }
@@ -39,27 +39,27 @@ pub(crate) struct Plugin {
     /// Holds one file per description. Files are numbered, since group ids can be too long for file
     /// names.
     directory: Option<PathBuf>,
-    stall: Option<Stall>,
-    state: Mutex<State>,
+    stall: Option<StallPoint>,
+    state: Mutex<DescriptionStore>,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct DescriptionStore {
     groups: HashMap<String, StoredDescription>,
     bytes: usize,
-    next_file: u64,
+    next_file_id: u64,
 }
 
 #[derive(Debug)]
 struct StoredDescription {
-    file: u64,
+    file_id: u64,
     epoch: i32,
     description: Vec<u8>,
 }
 
 impl StoredDescription {
     const fn size(&self, group_id: &str) -> usize {
-        OVERHEAD + group_id.len() + self.description.len()
+        DESCRIPTION_OVERHEAD_BYTES + group_id.len() + self.description.len()
     }
 
     /// Encodes the topology epoch, the length-prefixed group id, the description, and their
@@ -71,14 +71,14 @@ impl StoredDescription {
         bytes
     }
 
-    fn decode(file: u64, bytes: &[u8]) -> Option<(String, Self)> {
+    fn decode(file_id: u64, bytes: &[u8]) -> Option<(String, Self)> {
         let (bytes, checksum) = bytes.split_last_chunk()?;
         let (epoch, rest) = bytes.split_first_chunk()?;
         let (length, rest) = rest.split_first_chunk()?;
         let (id, description) =
             rest.split_at_checked(u64::from_be_bytes(*length).try_into().ok()?)?;
         let stored =
-            Self { file, epoch: i32::from_be_bytes(*epoch), description: description.into() };
+            Self { file_id, epoch: i32::from_be_bytes(*epoch), description: description.into() };
         let is_intact = crc32c::crc32c(bytes) == u32::from_be_bytes(*checksum);
         is_intact.then_some((str::from_utf8(id).ok()?.to_owned(), stored))
     }
@@ -87,18 +87,18 @@ impl StoredDescription {
 impl Plugin {
     /// Reads the descriptions in the directory, if there is one. A corrupt file is skipped: a
     /// member of the group pushes the description again.
-    pub(crate) fn open(directory: Option<PathBuf>, stall: Option<Stall>) -> io::Result<Self> {
-        let mut state = State::default();
+    pub(crate) fn open(directory: Option<PathBuf>, stall: Option<StallPoint>) -> io::Result<Self> {
+        let mut state = DescriptionStore::default();
         if let Some(directory) = &directory {
             for name in disk::names(directory)? {
                 let path = directory.join(&name);
-                if path.extension().is_some_and(|extension| extension == disk::NEW) {
+                if path.extension().is_some_and(|extension| extension == disk::TEMP_EXTENSION) {
                     disk::remove(&path)?;
                 }
-                let Ok(file) = name.parse::<u64>() else { continue };
-                state.next_file = state.next_file.max(file.saturating_add(1));
+                let Ok(file_id) = name.parse::<u64>() else { continue };
+                state.next_file_id = state.next_file_id.max(file_id.saturating_add(1));
                 let bytes = disk::read(&path)?.unwrap_or_default();
-                if let Some((group_id, stored)) = StoredDescription::decode(file, &bytes) {
+                if let Some((group_id, stored)) = StoredDescription::decode(file_id, &bytes) {
                     state.groups.insert(group_id, stored);
                 } else {
                     warn!("{} is damaged, and may be deleted", path.display());
@@ -114,13 +114,13 @@ impl Plugin {
         match call {
             PluginCall::Set(call, description) => {
                 let set = || self.set(call.group_id(), call.epoch(), &description);
-                if let Some(ending) = self.unless_stalled(set) {
-                    shard.set_ended(&call, ending, env);
+                if let Some(outcome) = self.unless_stalled(set) {
+                    shard.set_ended(&call, outcome, env);
                 }
             }
             PluginCall::Delete(call) => {
-                if let Some(ending) = self.unless_stalled(|| self.delete(call.group_id())) {
-                    shard.delete_ended(&call, ending, env);
+                if let Some(outcome) = self.unless_stalled(|| self.delete(call.group_id())) {
+                    shard.delete_ended(&call, outcome, env);
                 }
             }
             PluginCall::Get(call) => {
@@ -133,19 +133,19 @@ impl Plugin {
     /// Evicts the descriptions of the matching groups, which another broker may change. Deletes no
     /// files, so it is only for a plugin without a directory.
     pub(super) fn evict(&self, should_evict: impl Fn(&str) -> bool) {
-        let State { groups, bytes, .. } = &mut *lock(&self.state);
+        let DescriptionStore { groups, bytes, .. } = &mut *lock(&self.state);
         for (group_id, stored) in groups.extract_if(|group_id, _| should_evict(group_id)) {
             *bytes -= stored.size(&group_id);
         }
     }
 
     fn unless_stalled(&self, call: impl FnOnce() -> Ending) -> Option<Ending> {
-        let ending = (self.stall != Some(Stall::Before)).then(call);
+        let outcome = (self.stall != Some(StallPoint::Before)).then(call);
         if let Some(stall) = self.stall {
             warn!(?stall, "plugin call stalled");
             return None;
         }
-        ending
+        outcome
     }
 
     fn set(
@@ -156,29 +156,30 @@ impl Plugin {
     ) -> Ending {
         let state = &mut *lock(&self.state);
         let previous = state.groups.get(group_id);
-        let file = previous.map_or(state.next_file, |previous| previous.file);
+        let file_id = previous.map_or(state.next_file_id, |previous| previous.file_id);
         let stored =
-            StoredDescription { file, epoch: epoch.get(), description: description.to_bytes() };
-        let others = state.bytes - previous.map_or(0, |previous| previous.size(group_id));
-        if stored.size(group_id) > MAX_BYTES {
+            StoredDescription { file_id, epoch: epoch.get(), description: description.to_bytes() };
+        let bytes_of_other_groups =
+            state.bytes - previous.map_or(0, |previous| previous.size(group_id));
+        if stored.size(group_id) > MAX_DESCRIPTION_BYTES {
             return Ending::Refused(Some("The topology description is larger than 1 MiB.".into()));
         }
-        if others + stored.size(group_id) > MAX_TOTAL_BYTES {
+        if bytes_of_other_groups + stored.size(group_id) > MAX_TOTAL_BYTES {
             return Ending::Failed(Some(
                 "The broker has no room for topology descriptions.".into(),
             ));
         }
         if let Some(directory) = &self.directory {
-            let written = disk::change(|| fs::create_dir_all(directory)).and_then(|()| {
-                disk::replace(&directory.join(file.to_string()), &stored.encode(group_id))
+            let written = disk::mutate(|| fs::create_dir_all(directory)).and_then(|()| {
+                disk::replace(&directory.join(file_id.to_string()), &stored.encode(group_id))
             });
             if let Err(error) = written {
                 warn!(group = group_id, "topology description not stored: {error}");
                 return Ending::Failed(Some("The topology description was not written.".into()));
             }
         }
-        state.next_file = state.next_file.max(file.saturating_add(1));
-        state.bytes = others + stored.size(group_id);
+        state.next_file_id = state.next_file_id.max(file_id.saturating_add(1));
+        state.bytes = bytes_of_other_groups + stored.size(group_id);
         state.groups.insert(group_id.to_owned(), stored);
         Ending::Done
     }
@@ -187,7 +188,7 @@ impl Plugin {
         let state = &mut *lock(&self.state);
         let Some(stored) = state.groups.get(group_id) else { return Ending::Done };
         if let Some(directory) = &self.directory
-            && let Err(error) = disk::remove(&directory.join(stored.file.to_string()))
+            && let Err(error) = disk::remove(&directory.join(stored.file_id.to_string()))
         {
             warn!(group = group_id, "topology description not deleted: {error}");
             return Ending::Failed(None);
@@ -249,8 +250,8 @@ mod tests {
     fn size_limits_are_enforced_and_removal_frees_capacity() {
         let plugin = Plugin::open(None, None).unwrap();
         let set = |group: u32, bytes| plugin.set(&group.to_string(), epoch(0), &description(bytes));
-        assert!(matches!(set(0, MAX_BYTES), Ending::Refused(_)));
-        let large = MAX_BYTES - 2 * OVERHEAD;
+        assert!(matches!(set(0, MAX_DESCRIPTION_BYTES), Ending::Refused(_)));
+        let large = MAX_DESCRIPTION_BYTES - 2 * DESCRIPTION_OVERHEAD_BYTES;
         assert!((0..32).all(|group| set(group, large) == Ending::Done));
         assert!(matches!(set(32, large), Ending::Failed(_)));
         assert_eq!(set(0, large), Ending::Done, "a description replaces its predecessor");

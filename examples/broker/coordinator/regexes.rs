@@ -10,9 +10,9 @@ use kafka_coordination::group::ResolvedExpressions;
 use kafka_coordination::metadata::{ClusterImage, MetadataImage as _, TopicView};
 
 /// The maximum number of match attempts (a topic name against a regex) in one resolution.
-const MAX_MATCHES: usize = 10_000_000;
+const MAX_MATCH_ATTEMPTS: usize = 10_000_000;
 
-static UNRESOLVED: RateLimitedWarning = RateLimitedWarning::new();
+static UNRESOLVED_REGEX_WARNING: RateLimitedWarning = RateLimitedWarning::new();
 
 /// Whether a string is a valid regular expression.
 pub(crate) fn is_valid_regex(regex: &str) -> bool {
@@ -20,7 +20,7 @@ pub(crate) fn is_valid_regex(regex: &str) -> bool {
 }
 
 /// Calls `report` with the topics that each regular expression of a group matches, or with `None`
-/// if that needs more than `MAX_MATCHES` attempts.
+/// if that needs more than `MAX_MATCH_ATTEMPTS` attempts.
 pub(super) fn resolve(
     group_id: &str,
     regexes: &[Box<str>],
@@ -29,14 +29,15 @@ pub(super) fn resolve(
     report: impl FnOnce(Option<&ResolvedExpressions<'_>>),
 ) {
     let names: Vec<&str> = image.topics().map(TopicView::name).collect();
-    let work = names.len().saturating_mul(regexes.len());
-    let matched = match block_if_large(work, || match_names(regexes, &names)) {
+    let estimated_cost = names.len().saturating_mul(regexes.len());
+    let matched = match block_if_large(estimated_cost, || match_names(regexes, &names)) {
         Ok(matched) => matched,
         Err(matches) => {
-            UNRESOLVED.warn(format_args!(
+            UNRESOLVED_REGEX_WARNING.warn(format_args!(
                 "group {group_id:?}: its {} regular expressions are not resolved, so their \
                  subscribers get no new topics: that takes {matches} matches, and the limit is \
-                 {MAX_MATCHES}; subscribe by name, or start the expressions with a literal prefix",
+                 {MAX_MATCH_ATTEMPTS}; subscribe by name, or start the expressions with a literal \
+                 prefix",
                 regexes.len()
             ));
             return report(None);
@@ -48,7 +49,7 @@ pub(super) fn resolve(
 }
 
 /// The names that each regex matches. `names` is sorted, so that a regex is tried only on the names
-/// with its literal prefix. Fails with the number of attempts if that exceeds `MAX_MATCHES`.
+/// with its literal prefix. Fails with the number of attempts if that exceeds `MAX_MATCH_ATTEMPTS`.
 fn match_names<'a>(regexes: &[Box<str>], names: &[&'a str]) -> Result<Vec<Vec<&'a str>>, usize> {
     let with_prefix = |prefix: &[u8]| {
         let (_, rest) = names.split_at(names.partition_point(|name| name.as_bytes() < prefix));
@@ -57,7 +58,7 @@ fn match_names<'a>(regexes: &[Box<str>], names: &[&'a str]) -> Result<Vec<Vec<&'
     let candidates: Vec<_> =
         regexes.iter().map(|regex| with_prefix(&literal_prefix(regex))).collect();
     let total = candidates.iter().map(|names| names.len()).sum();
-    if total > MAX_MATCHES {
+    if total > MAX_MATCH_ATTEMPTS {
         return Err(total);
     }
     let matched = regexes.iter().zip(candidates).map(|(regex, names)| {

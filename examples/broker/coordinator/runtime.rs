@@ -92,21 +92,21 @@ pub(super) struct CoordinatorContext<C: Coordinator> {
     pub(super) shared: Arc<C::Shared>,
     pub(super) clock: SystemClock,
     runtime: Weak<CoordinatorRuntime<C>>,
-    index: u32,
+    partition_index: u32,
     epoch: i32,
     partition: Arc<Partition>,
     /// `None` once the coordinator has resigned.
-    state: Mutex<Option<State<C>>>,
+    state: Mutex<Option<CoordinatorState<C>>>,
     /// Wakes the coordinator's task on an earlier deadline or on resignation.
     wakeup: Notify,
 }
 
 #[derive(Debug)]
-struct State<C> {
+struct CoordinatorState<C> {
     coordinator: C,
     is_replayed: bool,
-    last_request: RequestId,
-    waiting: HashMap<RequestId, Sender<Reply>>,
+    last_request_id: RequestId,
+    reply_senders: HashMap<RequestId, Sender<Reply>>,
     /// The deadline until which the coordinator's task sleeps.
     wakes_at: Option<Monotonic>,
 }
@@ -120,28 +120,31 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
 
     /// Replaces the coordinator of a partition with a new coordinator, which loads in a background
     /// task.
-    pub(super) fn elect(self: &Arc<Self>, topics: &Topics, index: u32, epoch: i32) {
-        let Ok(partition) = topics.partition(C::Shard::TOPIC, index.cast_signed()) else { return };
+    pub(super) fn elect(self: &Arc<Self>, topics: &Topics, partition_index: u32, epoch: i32) {
+        let Ok(partition) = topics.partition(C::Shard::TOPIC, partition_index.cast_signed()) else {
+            return;
+        };
         let count = topics.coordinator_partition_count(C::TYPE);
         let is_empty = partition.with_log(|log| log.start_offset() == log.end_offset());
-        let state = State {
+        let state = CoordinatorState {
             coordinator: C::new(&self.shared, self.clock, topics.image(), count, epoch),
             is_replayed: false,
-            last_request: RequestId(0),
-            waiting: HashMap::new(),
+            last_request_id: RequestId(0),
+            reply_senders: HashMap::new(),
             wakes_at: None,
         };
         let context = Arc::new(CoordinatorContext {
             shared: Arc::clone(&self.shared),
             clock: self.clock,
             runtime: Arc::downgrade(self),
-            index,
+            partition_index,
             epoch,
             partition: Arc::clone(partition),
             state: Mutex::new(Some(state)),
             wakeup: Notify::new(),
         });
-        let previous = lock(&self.coordinators).elected(index, epoch, Arc::clone(&context));
+        let previous =
+            lock(&self.coordinators).elected(partition_index, epoch, Arc::clone(&context));
         if let Some(previous) = previous {
             previous.close();
         }
@@ -153,8 +156,8 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
         self.spawner.spawn(context.run());
     }
 
-    pub(super) fn resign(&self, index: u32, epoch: Option<i32>) {
-        let resigned = lock(&self.coordinators).resigned(index, epoch);
+    pub(super) fn resign(&self, partition_index: u32, epoch: Option<i32>) {
+        let resigned = lock(&self.coordinators).resigned(partition_index, epoch);
         if let Some(context) = resigned {
             context.close();
         }
@@ -173,8 +176,14 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
         lock(&self.coordinators).all().map(|context| Arc::clone(context)).collect()
     }
 
-    pub(super) fn get(&self, index: u32) -> Result<Arc<CoordinatorContext<C>>, ErrorCode> {
-        lock(&self.coordinators).get(index).map(|it| Arc::clone(it)).map_err(|error| error.code())
+    pub(super) fn get(
+        &self,
+        partition_index: u32,
+    ) -> Result<Arc<CoordinatorContext<C>>, ErrorCode> {
+        lock(&self.coordinators)
+            .get(partition_index)
+            .map(|it| Arc::clone(it))
+            .map_err(|error| error.code())
     }
 
     /// Passes a call to the coordinator of its partition. The resulting writes have `priority`.
@@ -186,15 +195,15 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
         let context = self.get(call.partition())?;
         let (sender, receiver) = oneshot::channel();
         let outputs = context.poll_with(priority, |state| {
-            let request = RequestId(state.last_request.0 + 1);
-            state.last_request = request;
+            let request = RequestId(state.last_request_id.0 + 1);
+            state.last_request_id = request;
             state.coordinator.prepare();
             let reply = state.coordinator.with_env(|shard, env| {
                 context.partition.with_log(|log| call.start(shard, log, request, env))
             });
             match reply {
                 Some(reply) => drop(sender.send(reply)),
-                None => drop(state.waiting.insert(request, sender)),
+                None => drop(state.reply_senders.insert(request, sender)),
             }
         });
         context.execute(outputs);
@@ -215,7 +224,11 @@ impl<C: Coordinator> CoordinatorContext<C> {
             if let Err(error) =
                 spawn_blocking(move || context.load()).await.unwrap_or_else(|it| Err(it.into()))
             {
-                error!(topic = C::Shard::TOPIC, partition = self.index, "not loaded: {error}");
+                error!(
+                    topic = C::Shard::TOPIC,
+                    partition = self.partition_index,
+                    "not loaded: {error}"
+                );
             }
         }
         while let Some(delay) = self.next_delay() {
@@ -232,7 +245,7 @@ impl<C: Coordinator> CoordinatorContext<C> {
         }
         // This task may have consumed a notification meant for the partition's next coordinator.
         if let Some(successor) =
-            self.runtime.upgrade().and_then(|runtime| runtime.get(self.index).ok())
+            self.runtime.upgrade().and_then(|runtime| runtime.get(self.partition_index).ok())
         {
             successor.update(Priority::Cleanup, |_| {});
         }
@@ -266,7 +279,8 @@ impl<C: Coordinator> CoordinatorContext<C> {
         }
         loaded?;
         self.inspect(|it| it.shard().end_replay(end_offset));
-        let (topic, partition, elapsed) = (C::Shard::TOPIC, self.index, started.elapsed());
+        let (topic, partition, elapsed) =
+            (C::Shard::TOPIC, self.partition_index, started.elapsed());
         debug!(topic, partition, epoch = self.epoch, ?elapsed, "coordinator loaded");
         self.finish_load();
         Ok(())
@@ -278,7 +292,7 @@ impl<C: Coordinator> CoordinatorContext<C> {
         let outputs = self.poll_with(Priority::Cleanup, |state| {
             state.is_replayed = true;
             if let Some(runtime) = self.runtime.upgrade() {
-                lock(&runtime.coordinators).loaded(self.index, self.epoch);
+                lock(&runtime.coordinators).loaded(self.partition_index, self.epoch);
             }
         });
         self.execute(outputs);
@@ -317,14 +331,18 @@ impl<C: Coordinator> CoordinatorContext<C> {
         self.poll_with(priority, |state| call(&mut state.coordinator))
     }
 
-    fn poll_with(&self, priority: Priority, call: impl FnOnce(&mut State<C>)) -> Vec<Output<C>> {
+    fn poll_with(
+        &self,
+        priority: Priority,
+        call: impl FnOnce(&mut CoordinatorState<C>),
+    ) -> Vec<Output<C>> {
         let (mut state, mut outputs) = (lock(&self.state), Vec::new());
         let Some(state) = state.as_mut() else { return outputs };
         call(state);
         if !state.is_replayed {
             return outputs;
         }
-        let State { coordinator, waiting, .. } = state;
+        let CoordinatorState { coordinator, reply_senders, .. } = state;
         coordinator.with_env(|shard, env| {
             loop {
                 while let Some(output) =
@@ -332,7 +350,7 @@ impl<C: Coordinator> CoordinatorContext<C> {
                 {
                     match C::into_reply(output) {
                         Ok((request, reply)) => {
-                            if let Some(sender) = waiting.remove(&request) {
+                            if let Some(sender) = reply_senders.remove(&request) {
                                 // This fails if the client has disconnected.
                                 let _ = sender.send(reply);
                             }

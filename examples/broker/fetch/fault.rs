@@ -2,15 +2,15 @@
 //! returns the errors.
 
 use super::FetchHandler;
-use crate::stats::Client;
+use crate::stats::ClientStats;
 use crate::sync::lock;
 use kafka_coordination::fetch::FetchMetadata;
 use kafka_coordination::wire::fetch::{FetchSender, with_request};
 use kafka_protocol::messages::FetchRequest;
 
 /// The number of incremental fetches after which a client gets each error.
-const BEFORE_INVALID_EPOCH: u64 = 3;
-const BEFORE_ID_NOT_FOUND: u64 = 6;
+const FETCHES_BEFORE_INVALID_EPOCH: u64 = 3;
+const FETCHES_BEFORE_ID_NOT_FOUND: u64 = 6;
 
 /// The errors to inject, once for each client software name and version.
 #[derive(Clone, Copy, Debug)]
@@ -22,17 +22,24 @@ pub(crate) struct SessionFaults {
 }
 
 impl FetchHandler<'_> {
-    pub(super) fn inject_fault(&self, client: &Client, version: i16, request: &mut FetchRequest) {
+    pub(super) fn inject_fault(
+        &self,
+        client: &ClientStats,
+        version: i16,
+        request: &mut FetchRequest,
+    ) {
         if request.session_id == 0 || request.session_epoch <= 0 {
             return;
         }
         let (faults, fetches) = (self.faults, client.fetches.incremental.value());
-        if faults.invalid_epoch && fetches >= BEFORE_INVALID_EPOCH && client.injected_71.add(1) == 0
+        if faults.invalid_epoch
+            && fetches >= FETCHES_BEFORE_INVALID_EPOCH
+            && client.injected_invalid_epoch.add(1) == 0
         {
             request.session_epoch = FetchMetadata::next_epoch(request.session_epoch);
         } else if faults.id_not_found
-            && fetches >= BEFORE_ID_NOT_FOUND
-            && client.injected_70.add(1) == 0
+            && fetches >= FETCHES_BEFORE_ID_NOT_FOUND
+            && client.injected_session_not_found.add(1) == 0
         {
             self.close_session(version, request.session_id);
         }

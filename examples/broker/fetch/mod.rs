@@ -25,7 +25,7 @@ pub(crate) use sessions::Sessions;
 
 use crate::net::Network;
 use crate::net::memory_pool::Reservation;
-use crate::net::server::Peer;
+use crate::net::server::ConnectionState;
 use crate::partition::Replicas;
 use crate::stats::Stats;
 use crate::sync::lock;
@@ -73,14 +73,14 @@ impl FetchResponseParts {
 }
 
 /// The partitions to read, and the snapshot of the topics in which to look them up.
-struct Visit {
+struct ReadPlan {
     topics: Arc<Topics>,
     to_read: Vec<PartitionToRead>,
 }
 
-impl Visit {
+impl ReadPlan {
     /// The caller must get `topics` while the cache is locked. A metadata update publishes the
-    /// topics first and marks the changed partitions afterwards, so a visit that has consumed a
+    /// topics first and marks the changed partitions afterwards, so a plan that has consumed a
     /// mark must see the new topics.
     fn new(cache: &mut FetchCache, context: &FetchContext, topics: Arc<Topics>) -> Self {
         Self { topics, to_read: cache.visit(context).map(PartitionToRead::from).collect() }
@@ -91,7 +91,7 @@ impl FetchHandler<'_> {
     /// Serves one request.
     pub(crate) async fn handle(
         &self,
-        peer: &mut Peer,
+        peer: &mut ConnectionState,
         client_id: &str,
         version: i16,
         mut request: FetchRequest,
@@ -104,11 +104,12 @@ impl FetchHandler<'_> {
         let max_wait = Duration::from_millis(request.max_wait_ms.max(0).unsigned_abs().into());
         let deadline = Instant::now() + max_wait;
         let mut reader = Reader::new(&request, version);
-        let principal = self.sessions().principals.hash_one((peer.remote_address.ip(), client_id));
+        let principal =
+            self.sessions().principal_hasher.hash_one((peer.remote_address.ip(), client_id));
         let sender = FetchSender { profile: reader.origin.profile(), principal };
-        let (context, visit) = self.begin(version, sender, &request);
+        let (context, plan) = self.begin(version, sender, &request);
         drop(request);
-        let (pass, reservation) = self.wait(&context, visit, &mut reader, deadline).await;
+        let (pass, reservation) = self.wait(&context, plan, &mut reader, deadline).await;
         peer.response = Some(reservation);
         block_if_large(pass.results.len() * PARTITION_COST, || {
             self.finish(peer, version, context, pass)
@@ -124,7 +125,7 @@ impl FetchHandler<'_> {
         version: i16,
         sender: FetchSender,
         request: &FetchRequest,
-    ) -> (FetchContext, Visit) {
+    ) -> (FetchContext, ReadPlan) {
         with_request(request, version, sender, |request| {
             let mut cache = lock(&self.sessions().cache);
             let topics = self.metadata.topics();
@@ -133,14 +134,14 @@ impl FetchHandler<'_> {
                 // A full fetch has closed the session whose id it carries.
                 self.sessions().purgatory.end_session(request.metadata.session_id);
             }
-            let visit = Visit::new(&mut cache, &context, topics);
-            (context, visit)
+            let plan = ReadPlan::new(&mut cache, &context, topics);
+            (context, plan)
         })
     }
 
-    fn visit_again(&self, context: &FetchContext) -> Visit {
+    fn next_read_plan(&self, context: &FetchContext) -> ReadPlan {
         let mut cache = lock(&self.sessions().cache);
-        Visit::new(&mut cache, context, self.metadata.topics())
+        ReadPlan::new(&mut cache, context, self.metadata.topics())
     }
 
     /// Reads, and re-reads after each change, until `min_bytes` is reached or `max_wait_ms`
@@ -148,18 +149,19 @@ impl FetchHandler<'_> {
     async fn wait(
         &self,
         context: &FetchContext,
-        mut visit: Visit,
+        mut plan: ReadPlan,
         reader: &mut Reader,
         deadline: Instant,
     ) -> (ReadPass, Reservation) {
         let mut waiter: Option<DelayedFetch<'_>> = None;
-        let (mut missing, mut reserved, mut must_respond) = (None, None::<Reservation>, false);
+        let (mut initially_missing, mut reserved, mut must_respond) =
+            (None, None::<Reservation>, false);
         loop {
-            let pass = block_if_large(visit.to_read.len() * PARTITION_COST, || {
+            let pass = block_if_large(plan.to_read.len() * PARTITION_COST, || {
                 reader.read(
                     self.replicas,
-                    &visit.topics,
-                    &visit.to_read,
+                    &plan.topics,
+                    &plan.to_read,
                     self.network.max_record_bytes(),
                 )
             });
@@ -167,38 +169,39 @@ impl FetchHandler<'_> {
             // A partition that was already missing at the first read does not end the wait. A
             // partition that was deleted during the wait does.
             let is_interrupted = waiter.as_ref().is_some_and(DelayedFetch::is_closed)
-                || *missing.get_or_insert(pass.missing) < pass.missing;
+                || *initially_missing.get_or_insert(pass.missing_partitions)
+                    < pass.missing_partitions;
             let should_respond = context.kind() == ContextKind::Error
                 || pass.should_respond(context.partition_count());
             must_respond |= should_respond || is_interrupted || Instant::now() >= deadline;
             if must_respond {
-                let (bytes, responses) = (pass.memory(), &self.network.responses);
+                let (bytes, responses) = (pass.max_response_bytes(), &self.network.responses);
                 let sufficient = reserved.take().filter(|reserved| reserved.bytes() >= bytes);
                 if let Some(reservation) = sufficient.or_else(|| responses.try_reserve(bytes)) {
                     return (pass, reservation);
                 }
                 // The records are re-read once memory is reserved for them.
-                drop((pass, visit));
+                drop((pass, plan));
                 reserved = Some(responses.reserve(bytes).await);
-                visit = self.visit_again(context);
+                plan = self.next_read_plan(context);
                 continue;
             }
             match &waiter {
                 // Changes after the registration wake the waiter. One more read catches the changes
                 // before the registration.
-                None => waiter = Some(self.sessions().purgatory.register(context, &visit.to_read)),
+                None => waiter = Some(self.sessions().purgatory.register(context, &plan.to_read)),
                 Some(waiter) => {
                     // A wait may be long, and must not keep deleted records or topics in memory.
-                    drop((pass, visit));
+                    drop((pass, plan));
                     tokio::select! {
                         () = waiter.woken() => {}
                         // Other requests need the memory that this fetch holds.
-                        () = self.network.work.reservation_failed() => must_respond = true,
+                        () = self.network.working_memory.reservation_failed() => must_respond = true,
                         () = tokio::time::sleep_until(deadline) => {}
                     }
                 }
             }
-            visit = self.visit_again(context);
+            plan = self.next_read_plan(context);
         }
     }
 }

@@ -15,7 +15,7 @@ use tokio::sync::Notify;
 
 /// A key that a delayed fetch watches. Kafka: `DelayedOperationKey`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-enum Key {
+enum WatchKey {
     /// A session, by its id.
     Session(i32),
     /// A partition, by its topic's name and its index.
@@ -34,18 +34,18 @@ pub(super) struct FetchPurgatory {
 
 #[derive(Debug, Default)]
 struct Waiters {
-    by_key: HashMap<Key, BTreeMap<u64, Arc<Signal>>>,
-    registered: u64,
+    by_key: HashMap<WatchKey, BTreeMap<u64, Arc<WakeSignal>>>,
+    last_waiter_id: u64,
 }
 
 #[derive(Debug, Default)]
-struct Signal {
+struct WakeSignal {
     notify: Notify,
     is_closed: AtomicBool,
 }
 
 impl Waiters {
-    fn watching(&self, key: &Key) -> impl Iterator<Item = &Arc<Signal>> {
+    fn watching(&self, key: &WatchKey) -> impl Iterator<Item = &Arc<WakeSignal>> {
         self.by_key.get(key).into_iter().flat_map(BTreeMap::values)
     }
 }
@@ -55,8 +55,8 @@ impl Waiters {
 pub(super) struct DelayedFetch<'a> {
     purgatory: &'a FetchPurgatory,
     id: u64,
-    keys: Vec<Key>,
-    signal: Arc<Signal>,
+    keys: Vec<WatchKey>,
+    signal: Arc<WakeSignal>,
     is_incremental: bool,
 }
 
@@ -70,20 +70,20 @@ impl FetchPurgatory {
         let is_incremental = context.kind() == ContextKind::Incremental;
         self.partition_watchers.fetch_add(usize::from(!is_incremental), Ordering::SeqCst);
         let keys: Vec<_> = if is_incremental {
-            vec![Key::Session(context.session_id())]
+            vec![WatchKey::Session(context.session_id())]
         } else {
             let partition = |to_read: &PartitionToRead| {
-                Some(Key::Partition(to_read.topic.clone()?, to_read.partition))
+                Some(WatchKey::Partition(to_read.topic.clone()?, to_read.partition))
             };
             to_read.iter().filter_map(partition).collect()
         };
-        let signal = Arc::new(Signal::default());
+        let signal = Arc::new(WakeSignal::default());
         let mut waiters = lock(&self.waiters);
-        waiters.registered += 1;
-        let id = waiters.registered;
+        waiters.last_waiter_id += 1;
+        let id = waiters.last_waiter_id;
         for key in &keys {
-            let at_key = waiters.by_key.entry(key.clone()).or_default();
-            at_key.insert(id, Arc::clone(&signal));
+            let key_waiters = waiters.by_key.entry(key.clone()).or_default();
+            key_waiters.insert(id, Arc::clone(&signal));
         }
         drop(waiters);
         DelayedFetch { purgatory: self, id, keys, signal, is_incremental }
@@ -91,13 +91,13 @@ impl FetchPurgatory {
 
     /// Wakes the fetch that waits in this session.
     pub(super) fn wake_session(&self, marked: Marked) {
-        self.wake(&Key::Session(marked.session_id));
+        self.wake(&WatchKey::Session(marked.session_id));
     }
 
     /// Ends the wait of the fetch in a closed session, since no partition change would wake it.
     pub(super) fn end_session(&self, id: i32) {
         let waiters = lock(&self.waiters);
-        for signal in waiters.watching(&Key::Session(id)) {
+        for signal in waiters.watching(&WatchKey::Session(id)) {
             signal.is_closed.store(true, Ordering::Relaxed);
             signal.notify.notify_one();
         }
@@ -106,11 +106,11 @@ impl FetchPurgatory {
     /// Wakes the full and sessionless fetches that wait for this partition.
     pub(super) fn wake_partition(&self, topic: &TopicName, partition: i32) {
         if self.partition_watchers.load(Ordering::SeqCst) > 0 {
-            self.wake(&Key::Partition(topic.clone(), partition));
+            self.wake(&WatchKey::Partition(topic.clone(), partition));
         }
     }
 
-    fn wake(&self, key: &Key) {
+    fn wake(&self, key: &WatchKey) {
         // `notify_one` stores a permit for a waiter that is busy reading, so no change is missed.
         for signal in lock(&self.waiters).watching(key) {
             signal.notify.notify_one();
@@ -137,9 +137,9 @@ impl Drop for DelayedFetch<'_> {
             .fetch_sub(usize::from(!self.is_incremental), Ordering::SeqCst);
         let by_key = &mut lock(&self.purgatory.waiters).by_key;
         for key in &self.keys {
-            if let Some(at_key) = by_key.get_mut(key) {
-                at_key.remove(&self.id);
-                if at_key.is_empty() {
+            if let Some(key_waiters) = by_key.get_mut(key) {
+                key_waiters.remove(&self.id);
+                if key_waiters.is_empty() {
                     by_key.remove(key);
                 }
             }

@@ -11,11 +11,11 @@ use kafka_coordination::{ErrorCode, TopicId, TopicName};
 use kafka_protocol::messages::FetchRequest;
 
 /// Kafka's `fetch.max.bytes`.
-const MAX_BYTES: usize = 55 << 20;
+const FETCH_MAX_BYTES: usize = 55 << 20;
 /// An upper bound on the size of the fixed fields of a response, or of a partition with its topic.
 const FIXED_FIELDS_BYTES: usize = 80;
 /// The first version with the current leader in partition errors (KIP-951).
-const FIRST_WITH_LEADER: i16 = 16;
+const FIRST_VERSION_WITH_LEADER: i16 = 16;
 
 /// A partition to read. It borrows nothing from the cache, which is not locked while the broker
 /// reads.
@@ -54,7 +54,7 @@ pub(super) struct ReadPass {
     bytes: usize,
     min_bytes: usize,
     /// The number of partitions that are missing from the metadata. They do not shorten the wait.
-    pub(super) missing: usize,
+    pub(super) missing_partitions: usize,
     /// Whether a partition's result completes the fetch regardless of `min_bytes`.
     completes_fetch: bool,
 }
@@ -79,7 +79,7 @@ impl Reader {
             origin: fetch_origin(request, version),
             version,
             is_follower: replica_id(request, version) >= 0,
-            max_bytes: at_least_zero(request.max_bytes).min(MAX_BYTES),
+            max_bytes: at_least_zero(request.max_bytes).min(FETCH_MAX_BYTES),
             min_bytes: at_least_zero(request.min_bytes),
         }
     }
@@ -98,8 +98,8 @@ impl Reader {
         let mut pass = ReadPass { min_bytes: self.min_bytes.min(max_bytes), ..ReadPass::default() };
         let mut missing = Vec::new();
         for to_read in to_read {
-            let left = max_bytes.saturating_sub(pass.bytes);
-            match self.read_one(topics, to_read, left, pass.bytes == 0) {
+            let bytes_left = max_bytes.saturating_sub(pass.bytes);
+            match self.read_one(topics, to_read, bytes_left, pass.bytes == 0) {
                 Some(result) => {
                     pass.completes_fetch |= result.completes_fetch();
                     pass.push(to_read, result);
@@ -107,7 +107,7 @@ impl Reader {
                 None => missing.push(to_read),
             }
         }
-        pass.missing = missing.len();
+        pass.missing_partitions = missing.len();
         missing.sort_by_key(|to_read| to_read.topic.is_some());
         for to_read in missing {
             let error = match to_read.topic {
@@ -139,7 +139,8 @@ impl Reader {
             Err(error) => {
                 let mut result = FetchResult::failed(error);
                 let leader = topics.leader(topic.id, to_read.partition);
-                result.current_leader = leader.filter(|_| self.version >= FIRST_WITH_LEADER);
+                result.current_leader =
+                    leader.filter(|_| self.version >= FIRST_VERSION_WITH_LEADER);
                 return Some(result);
             }
             Ok(partition) => partition,
@@ -158,10 +159,10 @@ impl ReadPass {
     }
 
     /// An upper bound on the size of a response with these results.
-    pub(super) fn memory(&self) -> usize {
-        let partition_bytes = |found: &ReadResult| {
-            let aborted = found.result.aborted_transactions.as_ref().map_or(0, Vec::len);
-            let name = found.topic.as_ref().map_or(0, |name| name.len());
+    pub(super) fn max_response_bytes(&self) -> usize {
+        let partition_bytes = |read_result: &ReadResult| {
+            let aborted = read_result.result.aborted_transactions.as_ref().map_or(0, Vec::len);
+            let name = read_result.topic.as_ref().map_or(0, |name| name.len());
             FIXED_FIELDS_BYTES + name + aborted * size_of::<AbortedTransaction>()
         };
         FIXED_FIELDS_BYTES + self.bytes + self.results.iter().map(partition_bytes).sum::<usize>()
@@ -171,6 +172,8 @@ impl ReadPass {
     /// this pass: an idle session has nothing to read, and must wait. The cache lists partitions
     /// with errors in every pass, so the pass includes all missing partitions.
     pub(super) fn should_respond(&self, partitions: usize) -> bool {
-        self.missing >= partitions || self.completes_fetch || self.bytes >= self.min_bytes
+        self.missing_partitions >= partitions
+            || self.completes_fetch
+            || self.bytes >= self.min_bytes
     }
 }

@@ -3,8 +3,8 @@
 
 use super::read::{ReadPass, ReadResult};
 use super::{FetchHandler, FetchResponseParts};
-use crate::net::server::Peer;
-use crate::stats::{Client, Fetches};
+use crate::net::server::ConnectionState;
+use crate::stats::{ClientStats, FetchCounts};
 use crate::sync::lock;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::fetch::{ContextKind, FetchContext};
@@ -14,11 +14,11 @@ use kafka_protocol::messages::FetchResponse;
 use std::collections::BTreeSet;
 
 /// The first version with topic ids instead of topic names.
-const FIRST_WITH_IDS: i16 = 13;
+const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 13;
 
 impl FetchHandler<'_> {
     /// Builds the error response for a request that is rejected before it reaches the cache.
-    pub(super) fn reject(&self, peer: &Peer, error: ErrorCode) -> FetchResponseParts {
+    pub(super) fn reject(&self, peer: &ConnectionState, error: ErrorCode) -> FetchResponseParts {
         self.stats.fetches.error.add(1);
         peer.client.fetches.error.add(1);
         let response = FetchResponse::default().with_error_code(error.code());
@@ -28,7 +28,7 @@ impl FetchHandler<'_> {
     /// Commits the results to the session, and builds the response.
     pub(super) fn finish(
         &self,
-        peer: &Peer,
+        peer: &ConnectionState,
         version: i16,
         context: FetchContext,
         mut pass: ReadPass,
@@ -44,9 +44,10 @@ impl FetchHandler<'_> {
         }
         let mut response = ResponseBuilder::of(version, &finished);
         let (mut records, mut leaders) = (Vec::new(), BTreeSet::new());
-        for (_, found) in pass.reads.iter().zip(pass.results).filter(|(read, _)| read.is_included())
+        for (_, read_result) in
+            pass.reads.iter().zip(pass.results).filter(|(read, _)| read.is_included())
         {
-            let ReadResult { topic_id, topic, partition, result } = found;
+            let ReadResult { topic_id, topic, partition, result } = read_result;
             let name = topic.as_deref().unwrap_or_default();
             response.push(topic_id, name, partition_data(partition, &result));
             leaders.extend(result.current_leader.map(|(leader_id, _)| leader_id));
@@ -60,7 +61,7 @@ impl FetchHandler<'_> {
         }
         let is_error = finished.error != ErrorCode::None;
         for fetches in [&self.stats.fetches, &peer.client.fetches] {
-            count(fetches, kind, is_error);
+            count_fetch(fetches, kind, is_error);
         }
         self.stats.partitions_returned.add(records.len());
         peer.client.partitions_returned.add(records.len());
@@ -71,7 +72,7 @@ impl FetchHandler<'_> {
     }
 }
 
-fn count(fetches: &Fetches, kind: ContextKind, is_error: bool) {
+fn count_fetch(fetches: &FetchCounts, kind: ContextKind, is_error: bool) {
     let counter = match kind {
         _ if is_error => &fetches.error,
         ContextKind::Full => &fetches.full,
@@ -82,8 +83,11 @@ fn count(fetches: &Fetches, kind: ContextKind, is_error: bool) {
     counter.add(1);
 }
 
-fn count_new_session(client: &Client, version: i16) {
-    let sessions =
-        if version >= FIRST_WITH_IDS { &client.sessions_by_id } else { &client.sessions_by_name };
+fn count_new_session(client: &ClientStats, version: i16) {
+    let sessions = if version >= FIRST_VERSION_WITH_TOPIC_IDS {
+        &client.sessions_by_id
+    } else {
+        &client.sessions_by_name
+    };
     sessions.add(1);
 }

@@ -20,7 +20,7 @@ pub(crate) struct Sessions {
     pub(super) purgatory: FetchPurgatory,
     /// Hashes a client's IP address and `client.id` to the principal that owns the client's
     /// sessions.
-    pub(super) principals: RandomState,
+    pub(super) principal_hasher: RandomState,
 }
 
 impl Sessions {
@@ -39,7 +39,7 @@ impl Sessions {
             cache: Mutex::new(FetchCache::new(config)),
             random: Mutex::new(random),
             purgatory: FetchPurgatory::default(),
-            principals: RandomState::new(),
+            principal_hasher: RandomState::new(),
         })
     }
 

@@ -1,6 +1,6 @@
 //! The in-memory batches of a log, in offset order, and their index.
 //!
-//! Reads share the bytes instead of copying them. Small batches are concatenated into pieces
+//! Reads share the bytes instead of copying them. Small batches are concatenated into chunks
 //! (contiguous buffers), so that a read returns few buffers.
 
 use crate::memory::budget::{Allocation, Budget};
@@ -13,17 +13,17 @@ use std::ops::Range;
 use std::sync::Arc;
 
 /// The size at which batches are concatenated.
-const PIECE_BYTES: usize = 64 << 10;
-/// A batch of at least this size is a piece by itself, and is never copied again.
+const CHUNK_BYTES: usize = 64 << 10;
+/// A batch of at least this size is a chunk by itself, and is never copied again.
 const LARGE_BATCH_BYTES: usize = 8 << 10;
-/// The allocation overhead of a piece, in bytes.
-const PIECE_OVERHEAD: usize = 64;
+/// The allocation overhead of a chunk, in bytes.
+const CHUNK_OVERHEAD_BYTES: usize = 64;
 
 /// The index entry of a batch.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Entry {
+pub(super) struct IndexEntry {
     /// The last offset plus one. The base offset is in the batch itself: compaction leaves gaps.
-    end: i64,
+    end_offset: i64,
     /// The largest record timestamp; `i64::MIN` if compaction has removed all records.
     max_timestamp: i64,
     /// The byte position: the total size of all earlier batches, including deleted batches.
@@ -32,9 +32,9 @@ pub(super) struct Entry {
 
 /// Consecutive batches of one segment, in one contiguous buffer.
 #[derive(Debug)]
-struct Piece {
+struct Chunk {
     position: usize,
-    /// The largest timestamp of the piece's batches, including deleted batches.
+    /// The largest timestamp of the chunk's batches, including deleted batches.
     max_timestamp: i64,
     bytes: Bytes,
 }
@@ -42,12 +42,12 @@ struct Piece {
 /// All batches of a log.
 #[derive(Debug)]
 pub(super) struct Batches {
-    index: VecDeque<Entry>,
-    pieces: VecDeque<Piece>,
-    start: i64,
-    end: i64,
+    index: VecDeque<IndexEntry>,
+    chunks: VecDeque<Chunk>,
+    start_offset: i64,
+    end_offset: i64,
     end_position: usize,
-    /// The byte position up to which batches are concatenated. Each later piece holds one batch.
+    /// The byte position up to which batches are concatenated. Each later chunk holds one batch.
     concatenated_until: usize,
     memory: Allocation,
 }
@@ -55,8 +55,8 @@ pub(super) struct Batches {
 /// Whole batches read from a log.
 #[derive(Debug, Default)]
 pub(crate) struct Slice {
-    /// The batches, in pieces that are shared with the log.
-    pub(crate) pieces: Vec<Bytes>,
+    /// The batches, in chunks that are shared with the log.
+    pub(crate) chunks: Vec<Bytes>,
     pub(crate) size: usize,
     /// The offset after the last batch.
     pub(crate) end: i64,
@@ -67,9 +67,9 @@ impl Batches {
     pub(super) fn new(start: i64, memory: &Arc<Budget>) -> Self {
         Self {
             index: VecDeque::new(),
-            pieces: VecDeque::new(),
-            start,
-            end: start,
+            chunks: VecDeque::new(),
+            start_offset: start,
+            end_offset: start,
             end_position: 0,
             concatenated_until: 0,
             memory: Allocation::of(memory),
@@ -78,19 +78,20 @@ impl Batches {
 
     /// Drops all batches. The log then starts at offset `start`.
     pub(super) fn reset(&mut self, start: i64) {
-        (self.index, self.pieces) = (VecDeque::new(), VecDeque::new());
-        (self.start, self.end, self.concatenated_until) = (start, start, self.end_position);
+        (self.index, self.chunks) = (VecDeque::new(), VecDeque::new());
+        (self.start_offset, self.end_offset, self.concatenated_until) =
+            (start, start, self.end_position);
         self.update_usage();
     }
 
     /// The first offset that can be read.
     pub(super) fn start(&self) -> i64 {
-        self.start
+        self.start_offset
     }
 
     /// The offset of the next record.
     pub(super) fn end(&self) -> i64 {
-        self.end
+        self.end_offset
     }
 
     pub(super) fn len(&self) -> usize {
@@ -117,42 +118,42 @@ impl Batches {
         let max_timestamp =
             if header.count > 0 { header.max_timestamp.as_millis() } else { i64::MIN };
         let position = self.end_position;
-        self.end = header.last_offset() + 1;
+        self.end_offset = header.last_offset() + 1;
         self.end_position += bytes.len();
-        self.index.push_back(Entry { end: self.end, max_timestamp, position });
-        self.pieces.push_back(Piece { position, max_timestamp, bytes });
-        if is_large || self.end_position - self.concatenated_until >= PIECE_BYTES {
+        self.index.push_back(IndexEntry { end_offset: self.end_offset, max_timestamp, position });
+        self.chunks.push_back(Chunk { position, max_timestamp, bytes });
+        if is_large || self.end_position - self.concatenated_until >= CHUNK_BYTES {
             self.concatenate_tail();
         }
         self.update_usage();
     }
 
-    /// Updates the memory accounting, which includes deleted batches in the first piece.
+    /// Updates the memory accounting, which includes deleted batches in the first chunk.
     fn update_usage(&mut self) {
         let bytes = self.end_position
-            - self.pieces.front().map_or(self.end_position, |piece| piece.position);
-        let pieces =
-            self.pieces.capacity() * size_of::<Piece>() + self.pieces.len() * PIECE_OVERHEAD;
-        self.memory.set(bytes + pieces + self.index.capacity() * size_of::<Entry>());
+            - self.chunks.front().map_or(self.end_position, |chunk| chunk.position);
+        let chunks =
+            self.chunks.capacity() * size_of::<Chunk>() + self.chunks.len() * CHUNK_OVERHEAD_BYTES;
+        self.memory.set(bytes + chunks + self.index.capacity() * size_of::<IndexEntry>());
     }
 
-    /// Concatenates the single-batch pieces at the end into one piece, if there are at least two.
+    /// Concatenates the single-batch chunks at the end into one chunk, if there are at least two.
     pub(super) fn concatenate_tail(&mut self) {
-        // The pieces to merge are the last few, so a scan touches less memory than a search.
+        // The chunks to merge are the last few, so a scan touches less memory than a search.
         let last_concatenated =
-            self.pieces.iter().rposition(|piece| piece.position < self.concatenated_until);
+            self.chunks.iter().rposition(|chunk| chunk.position < self.concatenated_until);
         let first = last_concatenated.map_or(0, |last| last + 1);
         self.concatenated_until = self.end_position;
-        if self.pieces.len() - first < 2 {
+        if self.chunks.len() - first < 2 {
             return;
         }
-        let single_batches: Vec<_> = self.pieces.drain(first..).collect();
-        let bytes: Vec<_> = single_batches.iter().map(|piece| &*piece.bytes).collect();
-        self.pieces.push_back(Piece {
-            position: single_batches.first().map_or(0, |piece| piece.position),
+        let single_batches: Vec<_> = self.chunks.drain(first..).collect();
+        let bytes: Vec<_> = single_batches.iter().map(|chunk| &*chunk.bytes).collect();
+        self.chunks.push_back(Chunk {
+            position: single_batches.first().map_or(0, |chunk| chunk.position),
             max_timestamp: single_batches
                 .iter()
-                .map(|piece| piece.max_timestamp)
+                .map(|chunk| chunk.max_timestamp)
                 .max()
                 .unwrap_or(i64::MIN),
             bytes: bytes.concat().into(),
@@ -161,47 +162,52 @@ impl Batches {
 
     /// Replaces the batches of whole inactive segments. O(batches after those segments).
     pub(super) fn splice(&mut self, offsets: Range<i64>, mut new: Self) {
-        if self.start >= offsets.end {
+        if self.start_offset >= offsets.end {
             return;
         }
-        new.advance_start_offset(self.start);
+        new.advance_start_offset(self.start_offset);
         let entries = self.index_of(offsets.start)..self.index_of(offsets.end);
         let until = self.position(entries.end);
-        let piece_at = |position: usize| {
-            self.pieces.partition_point(|it| it.position + it.bytes.len() <= position)
+        let chunk_at = |position: usize| {
+            self.chunks.partition_point(|it| it.position + it.bytes.len() <= position)
         };
-        let pieces = piece_at(self.position(entries.start))..piece_at(until);
-        let from = self.pieces.get(pieces.start).map_or(until, |piece| piece.position);
-        let new_from = new.pieces.front().map_or(new.end_position, |piece| piece.position);
-        let placed = |position: usize| position - new_from + from;
-        let shifted = |position: usize| position - until + placed(new.end_position);
+        let chunks = chunk_at(self.position(entries.start))..chunk_at(until);
+        let from = self.chunks.get(chunks.start).map_or(until, |chunk| chunk.position);
+        let new_from = new.chunks.front().map_or(new.end_position, |chunk| chunk.position);
+        let relocate_new = |position: usize| position - new_from + from;
+        let shift_later = |position: usize| position - until + relocate_new(new.end_position);
 
         let mut index = Vec::from(mem::take(&mut self.index));
         index
             .iter_mut()
             .skip(entries.end)
-            .for_each(|entry| entry.position = shifted(entry.position));
+            .for_each(|entry| entry.position = shift_later(entry.position));
         index.splice(
             entries,
-            new.index.iter().map(|it| Entry { position: placed(it.position), ..*it }),
+            new.index.iter().map(|it| IndexEntry { position: relocate_new(it.position), ..*it }),
         );
-        let mut all = Vec::from(mem::take(&mut self.pieces));
-        all.iter_mut().skip(pieces.end).for_each(|piece| piece.position = shifted(piece.position));
-        let moved =
-            |it: &Piece| Piece { position: placed(it.position), bytes: it.bytes.clone(), ..*it };
-        all.splice(pieces, new.pieces.iter().map(moved));
-        (self.index, self.pieces) = (index.into(), all.into());
+        let mut all = Vec::from(mem::take(&mut self.chunks));
+        all.iter_mut()
+            .skip(chunks.end)
+            .for_each(|chunk| chunk.position = shift_later(chunk.position));
+        let moved = |it: &Chunk| Chunk {
+            position: relocate_new(it.position),
+            bytes: it.bytes.clone(),
+            ..*it
+        };
+        all.splice(chunks, new.chunks.iter().map(moved));
+        (self.index, self.chunks) = (index.into(), all.into());
         (self.end_position, self.concatenated_until) =
-            (shifted(self.end_position), shifted(self.concatenated_until));
+            (shift_later(self.end_position), shift_later(self.concatenated_until));
         self.shrink();
     }
 
     /// The lowest start offset that retains at most `max_bytes`. The last batch is always retained.
     pub(super) fn start_for_size(&self, max_bytes: usize) -> i64 {
-        let too_early =
+        let excess_batches =
             self.index.partition_point(|batch| self.end_position - batch.position > max_bytes);
-        let dropped = too_early.min(self.len().saturating_sub(1));
-        dropped.checked_sub(1).map_or(self.start, |last| self.end_of(last))
+        let dropped = excess_batches.min(self.len().saturating_sub(1));
+        dropped.checked_sub(1).map_or(self.start_offset, |last| self.end_of(last))
     }
 
     /// The end offset of the last batch that is entirely below `offset`. If there is no such batch,
@@ -212,44 +218,44 @@ impl Batches {
         }
         let base =
             self.get(0).map(|batch| i64::from_be_bytes(batch_fields::BASE_OFFSET.get(&batch)));
-        base.map_or(self.start, |base| base.min(self.start))
+        base.map_or(self.start_offset, |base| base.min(self.start_offset))
     }
 
     /// Drops the batches that have a record at or above `end`, which becomes the end offset.
     pub(super) fn truncate(&mut self, end: i64) {
         let kept = self.index_of(end);
-        (self.end, self.end_position) = (end, self.position(kept));
+        (self.end_offset, self.end_position) = (end, self.position(kept));
         self.concatenated_until = self.concatenated_until.min(self.end_position);
         self.index.truncate(kept);
-        self.pieces
-            .truncate(self.pieces.partition_point(|piece| piece.position < self.end_position));
-        if let Some(mut last) = self.pieces.pop_back() {
+        self.chunks
+            .truncate(self.chunks.partition_point(|chunk| chunk.position < self.end_position));
+        if let Some(mut last) = self.chunks.pop_back() {
             if last.position + last.bytes.len() > self.end_position {
                 last.bytes =
                     Bytes::copy_from_slice(&last.bytes.slice(..self.end_position - last.position));
                 last.max_timestamp = self.max_timestamp_of(self.indexes(&last));
             }
-            self.pieces.push_back(last);
+            self.chunks.push_back(last);
         }
         self.shrink();
     }
 
     /// Advances the start offset to `start`, and drops the batches below it.
     pub(super) fn advance_start_offset(&mut self, start: i64) {
-        if start <= self.start {
+        if start <= self.start_offset {
             return;
         }
-        self.start = start;
+        self.start_offset = start;
         self.index.drain(..self.index_of(start));
         let position = self.position(0);
         while self
-            .pieces
+            .chunks
             .front()
-            .is_some_and(|piece| piece.position + piece.bytes.len() <= position)
+            .is_some_and(|chunk| chunk.position + chunk.bytes.len() <= position)
         {
-            self.pieces.pop_front();
+            self.chunks.pop_front();
         }
-        if let Some(first) = self.pieces.front_mut() {
+        if let Some(first) = self.chunks.front_mut() {
             let rest = first.bytes.slice(position - first.position..);
             if rest.len() < first.bytes.len() / 2 {
                 (first.position, first.bytes) = (position, Bytes::copy_from_slice(&rest));
@@ -263,8 +269,8 @@ impl Batches {
         if self.index.capacity() / 4 > self.index.len() {
             self.index.shrink_to_fit();
         }
-        if self.pieces.capacity() / 4 > self.pieces.len() {
-            self.pieces.shrink_to_fit();
+        if self.chunks.capacity() / 4 > self.chunks.len() {
+            self.chunks.shrink_to_fit();
         }
         self.update_usage();
     }
@@ -288,14 +294,14 @@ impl Batches {
         };
         let minimum = if min_one_batch { first + 1 } else { first };
         let last = within_limit.max(minimum).min(readable);
-        // A reader keeps a piece alive after the log has dropped it, so a part that is less than
-        // half of its piece is copied.
-        let copy_if_small = |(piece, part): (&Piece, Bytes)| {
-            if part.len() < piece.bytes.len() / 2 { Bytes::copy_from_slice(&part) } else { part }
+        // A reader keeps a chunk alive after the log has dropped it, so a part that is less than
+        // half of its chunk is copied.
+        let copy_if_small = |(chunk, part): (&Chunk, Bytes)| {
+            if part.len() < chunk.bytes.len() / 2 { Bytes::copy_from_slice(&part) } else { part }
         };
         Slice {
-            pieces: self
-                .pieces(self.position(first), self.position(last))
+            chunks: self
+                .chunks(self.position(first), self.position(last))
                 .map(copy_if_small)
                 .collect(),
             size: self.position(last) - self.position(first),
@@ -306,27 +312,27 @@ impl Batches {
     /// The bytes of a batch.
     pub(super) fn get(&self, index: usize) -> Option<Bytes> {
         let entry = self.index.get(index)?;
-        self.pieces(entry.position, self.position(index + 1)).next().map(|(_, batch)| batch)
+        self.chunks(entry.position, self.position(index + 1)).next().map(|(_, batch)| batch)
     }
 
     /// The index of the batch that contains `offset`, or of the next batch if `offset` is in a gap.
     pub(super) fn index_of(&self, offset: i64) -> usize {
-        self.index.partition_point(|batch| batch.end <= offset)
+        self.index.partition_point(|batch| batch.end_offset <= offset)
     }
 
     /// The indexes of the batches with a record at or after `timestamp`.
     pub(super) fn find_timestamp(&self, timestamp: i64) -> impl Iterator<Item = usize> {
-        let pieces = self.pieces.iter().filter(move |piece| piece.max_timestamp >= timestamp);
-        pieces.flat_map(|piece| self.indexes(piece)).filter(move |index| {
+        let chunks = self.chunks.iter().filter(move |chunk| chunk.max_timestamp >= timestamp);
+        chunks.flat_map(|chunk| self.indexes(chunk)).filter(move |index| {
             self.index.get(*index).is_some_and(|batch| batch.max_timestamp >= timestamp)
         })
     }
 
     /// The largest timestamp of all records.
     pub(super) fn max_timestamp(&self) -> Option<i64> {
-        // Some batches of the first piece may have been deleted.
-        let first = self.max_timestamp_of(self.indexes(self.pieces.front()?));
-        let all = self.pieces.iter().skip(1).map(|piece| piece.max_timestamp).chain([first]);
+        // Some batches of the first chunk may have been deleted.
+        let first = self.max_timestamp_of(self.indexes(self.chunks.front()?));
+        let all = self.chunks.iter().skip(1).map(|chunk| chunk.max_timestamp).chain([first]);
         all.max().filter(|timestamp| *timestamp > i64::MIN)
     }
 
@@ -345,10 +351,10 @@ impl Batches {
         self.index.get(self.index_of(offset)).map(|batch| batch.max_timestamp)
     }
 
-    /// The indexes of the batches in a piece.
-    fn indexes(&self, piece: &Piece) -> Range<usize> {
+    /// The indexes of the batches in a chunk.
+    fn indexes(&self, chunk: &Chunk) -> Range<usize> {
         let index = |position: usize| self.index.partition_point(|batch| batch.position < position);
-        index(piece.position)..index(piece.position + piece.bytes.len())
+        index(chunk.position)..index(chunk.position + chunk.bytes.len())
     }
 
     /// The byte position of a batch, or the end position if `index` is past the last batch.
@@ -358,16 +364,16 @@ impl Batches {
 
     /// The offset at which a batch ends.
     fn end_of(&self, index: usize) -> i64 {
-        self.index.get(index).map_or(self.end, |batch| batch.end)
+        self.index.get(index).map_or(self.end_offset, |batch| batch.end_offset)
     }
 
-    /// The bytes between two byte positions, as one part per piece, each paired with that piece.
-    fn pieces(&self, from: usize, until: usize) -> impl Iterator<Item = (&Piece, Bytes)> {
-        let first = self.pieces.partition_point(|piece| piece.position + piece.bytes.len() <= from);
-        let pieces = self.pieces.range(first..).take_while(move |it| it.position.max(from) < until);
-        pieces.map(move |piece| {
-            let last = piece.bytes.len().min(until - piece.position);
-            (piece, piece.bytes.slice(from.saturating_sub(piece.position)..last))
+    /// The bytes between two byte positions, as one part per chunk, each paired with that chunk.
+    fn chunks(&self, from: usize, until: usize) -> impl Iterator<Item = (&Chunk, Bytes)> {
+        let first = self.chunks.partition_point(|chunk| chunk.position + chunk.bytes.len() <= from);
+        let chunks = self.chunks.range(first..).take_while(move |it| it.position.max(from) < until);
+        chunks.map(move |chunk| {
+            let last = chunk.bytes.len().min(until - chunk.position);
+            (chunk, chunk.bytes.slice(from.saturating_sub(chunk.position)..last))
         })
     }
 }

@@ -6,7 +6,7 @@
 use super::files::Files;
 use super::{LocalLog, Log};
 use crate::storage::Priority;
-use crate::storage::disk::{self, BLOCK};
+use crate::storage::disk::{self, DISK_BLOCK_BYTES};
 use kafka_coordination::LeaderEpochs;
 use kafka_coordination::partition::checkpoint::{
     LEADER_EPOCH_FILE, decode_leader_epochs, encode_leader_epochs,
@@ -73,7 +73,9 @@ impl LocalLog {
         if let Some(files) = self.files.as_ref().filter(|_| is_due) {
             let (path, content) =
                 (files.path_of(LEADER_EPOCH_FILE), encode_leader_epochs(&self.epochs.epochs));
-            files.reserve.write(priority, BLOCK, || disk::replace(&path, content.as_bytes()))?;
+            files
+                .reserve
+                .write(priority, DISK_BLOCK_BYTES, || disk::replace(&path, content.as_bytes()))?;
             self.epochs.is_stored = true;
         }
         Ok(())

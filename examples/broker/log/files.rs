@@ -6,7 +6,7 @@
 //! written by earlier versions lack the marker files.
 
 use super::replacement::{self, CLEANED};
-use crate::storage::disk::{self, BLOCK, NEW, damaged, with_path};
+use crate::storage::disk::{self, DISK_BLOCK_BYTES, TEMP_EXTENSION, damaged, with_path};
 use crate::storage::{Priority, Reserve};
 use kafka_coordination::producer::{snapshot_file_name, snapshot_offset};
 use std::collections::BTreeMap;
@@ -87,7 +87,8 @@ impl Files {
     pub(super) fn clean_up(&self, segments: &[i64]) -> io::Result<()> {
         replacement::finish(self)?;
         let names = self.names()?;
-        let mut unfinished = names.iter().filter(|name| name.rsplit('.').next() == Some(NEW));
+        let mut unfinished =
+            names.iter().filter(|name| name.rsplit('.').next() == Some(TEMP_EXTENSION));
         unfinished.try_for_each(|name| disk::remove(&self.path_of(name)))?;
         let is_known = |base: &i64| segments.binary_search(base).is_ok();
         for extension in [INDEX, EXISTS] {
@@ -104,8 +105,8 @@ impl Files {
 
     /// Creates an empty segment.
     pub(super) fn create(&self, segment: i64, priority: Priority) -> io::Result<()> {
-        self.reserve.write(priority, 2 * BLOCK, || {
-            disk::change(|| fs::create_dir_all(&self.directory))
+        self.reserve.write(priority, 2 * DISK_BLOCK_BYTES, || {
+            disk::mutate(|| fs::create_dir_all(&self.directory))
                 .map_err(with_path(&self.directory))?;
             disk::touch(&self.path(segment, LOG))
         })?;
@@ -152,7 +153,7 @@ impl Files {
     pub(super) fn write_start(&self, start: i64) -> io::Result<()> {
         let names = self.names()?;
         let old = self.read_start(&names)?.unwrap_or(0);
-        self.reserve.write(Priority::Cleanup, BLOCK, || {
+        self.reserve.write(Priority::Cleanup, DISK_BLOCK_BYTES, || {
             disk::touch(&self.path(old, START))?;
             disk::touch(&self.path(start, START))?;
             disk::replace(&self.path_of(START), start.to_string().as_bytes())

@@ -24,7 +24,7 @@ pub(super) struct Storage<'a> {
     /// The high watermark of the fetch response whose batches are appended.
     leader_high_watermark: i64,
     /// The offset of the snapshot that `checkpoint` returned last.
-    loaded: Option<i64>,
+    loaded_snapshot_offset: Option<i64>,
     batches_replayed: usize,
 }
 
@@ -56,12 +56,19 @@ impl<'a> Storage<'a> {
         aborted: Vec<AbortedTransaction>,
         now: Timestamp,
     ) -> Self {
-        Self { local, aborted, now, leader_high_watermark: -1, loaded: None, batches_replayed: 0 }
+        Self {
+            local,
+            aborted,
+            now,
+            leader_high_watermark: -1,
+            loaded_snapshot_offset: None,
+            batches_replayed: 0,
+        }
     }
 
     /// Returns the counts of loaded snapshots and replayed batches.
     pub(super) fn recovered(&self) -> RecoveryStats {
-        let snapshots_loaded = usize::from(self.loaded.is_some());
+        let snapshots_loaded = usize::from(self.loaded_snapshot_offset.is_some());
         RecoveryStats {
             batches_replayed: self.batches_replayed,
             snapshots_loaded,
@@ -90,7 +97,7 @@ impl LogStorage for Storage<'_> {
     fn checkpoint(&mut self, at_most: i64) -> Option<Checkpoint> {
         let files = self.local.files.clone()?;
         // The crate calls again only if it could not load the previous snapshot.
-        if let Some(offset) = self.loaded.take() {
+        if let Some(offset) = self.loaded_snapshot_offset.take() {
             self.local.snapshots.remove(&offset);
             let _ = quarantine(&files.snapshot(offset), "its producers are inconsistent");
         }
@@ -99,7 +106,7 @@ impl LogStorage for Storage<'_> {
             // A compaction may have just deleted the snapshot.
             let bytes = disk::read(&files.snapshot(offset)).ok().flatten().unwrap_or_default();
             if let Ok(snapshot) = Snapshot::parse(&bytes) {
-                self.loaded = Some(offset);
+                self.loaded_snapshot_offset = Some(offset);
                 let (producers, aborted) = (snapshot.iter().collect(), self.aborted.clone());
                 return Some(Checkpoint { offset, producers, aborted_transactions: aborted });
             }

@@ -25,9 +25,9 @@ const PRODUCER_BYTES: usize = 256;
 pub(crate) struct LogManager {
     producers: ProducerConfig,
     /// The resources that the logs of client topics share. Each internal topic has its own.
-    pub(crate) clients: Arc<LogResources>,
-    groups: Arc<LogResources>,
-    transactions: Arc<LogResources>,
+    pub(crate) client_resources: Arc<LogResources>,
+    group_resources: Arc<LogResources>,
+    transaction_resources: Arc<LogResources>,
     store: Option<Arc<Store>>,
     /// Whether the last checkpoint write failed. Locked while a checkpoint is written.
     checkpoint_failed: Mutex<bool>,
@@ -63,7 +63,7 @@ impl LogManager {
         // One partition takes at most half of the memory for producers.
         let producers_max =
             u32::try_from(limits.producers / 2 / PRODUCER_BYTES).unwrap_or(u32::MAX);
-        let clients = Arc::new(LogResources {
+        let client_resources = Arc::new(LogResources {
             records: Arc::new(Budget::new(limits.records)),
             producers: Arc::new(Budget::new(limits.producers)),
             producers_max: producers_max.min(MAX_PRODUCERS),
@@ -76,16 +76,20 @@ impl LogManager {
         });
         let internal = |bytes| {
             let records = Arc::new(Budget::new(bytes));
-            Arc::new(LogResources { records, is_internal: true, ..LogResources::clone(&clients) })
+            Arc::new(LogResources {
+                records,
+                is_internal: true,
+                ..LogResources::clone(&client_resources)
+            })
         };
         // Producers expire by append time, not by record timestamp, which the client chooses. With
         // old timestamps a producer would expire early, and its retries would be stored as new
         // batches.
         Self {
             producers: producers.with_expiry_time(ExpiryTime::Append),
-            groups: internal(limits.group_log),
-            transactions: internal(limits.transaction_log),
-            clients,
+            group_resources: internal(limits.group_log),
+            transaction_resources: internal(limits.transaction_log),
+            client_resources,
             store,
             checkpoint_failed: Mutex::new(false),
         }
@@ -102,9 +106,9 @@ impl LogManager {
         is_unclean: bool,
     ) -> io::Result<UnopenedLog> {
         let resources = Arc::clone(match topic.as_str() {
-            OFFSETS_TOPIC => &self.groups,
-            TRANSACTION_STATE_TOPIC => &self.transactions,
-            _ => &self.clients,
+            OFFSETS_TOPIC => &self.group_resources,
+            TRANSACTION_STATE_TOPIC => &self.transaction_resources,
+            _ => &self.client_resources,
         });
         let context = LogContext {
             config: config.clone(),
@@ -115,12 +119,15 @@ impl LogManager {
         let partition = TopicPartition::new(topic.clone(), id.partition);
         let Some(store) = &self.store else { return Ok(UnopenedLog::InMemory(partition, context)) };
         // On a single node every stored record is committed.
-        let unknown = if self.clients.is_replicated { 0 } else { i64::MAX };
+        let unknown = if self.client_resources.is_replicated { 0 } else { i64::MAX };
         let high_watermark = high_watermarks.get(&partition).copied().unwrap_or(unknown);
         let directory = store.log_directory(id);
         match Log::verify(partition, &context, directory.clone(), high_watermark) {
             Ok(verified) => Ok(UnopenedLog::InFiles(Box::new(verified))),
-            Err(error) if self.clients.is_replicated && error.kind() == ErrorKind::InvalidData => {
+            Err(error)
+                if self.client_resources.is_replicated
+                    && error.kind() == ErrorKind::InvalidData =>
+            {
                 let message = format!(
                     "{error}. If another broker has the partition, delete {} while this one is \
                      stopped: it then fetches the records again",
@@ -134,7 +141,7 @@ impl LogManager {
 
     /// The store, if this broker checkpoints high watermarks, which it does only in a cluster.
     fn checkpoint_store(&self) -> Option<&Store> {
-        self.store.as_deref().filter(|_| self.clients.is_replicated)
+        self.store.as_deref().filter(|_| self.client_resources.is_replicated)
     }
 
     /// The high watermarks as of the last [checkpoint](Self::checkpoint).

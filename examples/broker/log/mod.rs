@@ -42,7 +42,7 @@ use std::io;
 use std::ops::Range;
 
 /// Stores a batch that a [`PartitionLog`] appends.
-pub(crate) type Store<'a> = &'a mut dyn FnMut(&LogBatch<'_>) -> Result<(), ErrorCode>;
+pub(crate) type StoreBatch<'a> = &'a mut dyn FnMut(&LogBatch<'_>) -> Result<(), ErrorCode>;
 
 /// One replica's records, producers and offsets.
 #[derive(Debug)]
@@ -66,7 +66,7 @@ impl Log {
         &mut self,
         priority: Priority,
         now: Timestamp,
-        write: impl FnOnce(&mut PartitionLog, Store<'_>) -> T,
+        write: impl FnOnce(&mut PartitionLog, StoreBatch<'_>) -> T,
     ) -> T {
         self.limit_producers();
         let Self { state, local } = self;

@@ -8,7 +8,7 @@
 use super::files::{Files, INDEX, LOG};
 use super::index;
 use crate::storage::Priority;
-use crate::storage::disk::{self, BLOCK, damaged, with_suffix};
+use crate::storage::disk::{self, DISK_BLOCK_BYTES, damaged, with_suffix};
 use bytes::Bytes;
 use kafka_coordination::broker::AbortedTransaction;
 use std::collections::BTreeMap;
@@ -30,7 +30,7 @@ pub(super) fn replace(
     finish(files)?;
     let index = index::encode(aborted);
     let list = segments.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ") + "\n";
-    let bytes = batches.iter().map(Bytes::len).sum::<usize>() + index.len() + 2 * BLOCK;
+    let bytes = batches.iter().map(Bytes::len).sum::<usize>() + index.len() + 2 * DISK_BLOCK_BYTES;
     let listed = files.reserve.write(Priority::Cleanup, bytes, || {
         disk::write(&cleaned(files, first, LOG), batches)?;
         disk::write(&cleaned(files, first, INDEX), &[&index])?;

@@ -3,7 +3,7 @@
 use super::{LocalLog, Log};
 use crate::console::RateLimitedWarning;
 use crate::memory::budget::{Allocation, Budget};
-use crate::storage::disk::BLOCK;
+use crate::storage::disk::DISK_BLOCK_BYTES;
 use crate::storage::{Priority, Reserve, Store};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::broker::{AbortedTransaction, PartitionLog};
@@ -16,14 +16,14 @@ const MIN_PRODUCERS: usize = 8;
 /// The size of a transaction marker.
 const MARKER_BYTES: usize = 78;
 /// The disk space that deleting records needs before it frees any: the file `start` and a snapshot.
-const DELETION_BYTES: usize = 2 * BLOCK;
+const DELETION_BYTES: usize = 2 * DISK_BLOCK_BYTES;
 
 /// A coordinator's full log is compacted once its dirty ratio reaches the reciprocal of this value.
 const MIN_DIRTY_RATIO_INVERSE: usize = 8;
 
-static FULL: RateLimitedWarning = RateLimitedWarning::new();
-static PAUSED: RateLimitedWarning = RateLimitedWarning::new();
-static FAILED: RateLimitedWarning = RateLimitedWarning::new();
+static MEMORY_FULL_WARNING: RateLimitedWarning = RateLimitedWarning::new();
+static REPLICA_PAUSED_WARNING: RateLimitedWarning = RateLimitedWarning::new();
+static STORAGE_ERROR_WARNING: RateLimitedWarning = RateLimitedWarning::new();
 
 /// The memory budgets, limits and disk reserve that logs share.
 #[derive(Clone, Debug)]
@@ -117,7 +117,8 @@ impl Log {
             None => 0,
         };
         let open = producers.first_undecided_offset();
-        let for_markers = open.map_or(0, |_| BLOCK + producers.producer_count() * MARKER_BYTES);
+        let for_markers =
+            open.map_or(0, |_| DISK_BLOCK_BYTES + producers.producer_count() * MARKER_BYTES);
         let for_deletion = if local.config.may_delete && size > 0 { DELETION_BYTES } else { 0 };
         local.usage.reserve.set(for_compaction + for_markers + for_deletion);
     }
@@ -233,12 +234,12 @@ impl LocalLog {
         };
         let (used, partition) = (self.resources.records.used(), state.partition());
         if state.leader_epoch().is_some() {
-            return FULL.warn(format_args!(
+            return MEMORY_FULL_WARNING.warn(format_args!(
                 "{what} are refused, for there is no more room: those in memory take {used} bytes \
                  ({remedy}, or raise --memory-bytes)"
             ));
         }
-        PAUSED.warn(format_args!(
+        REPLICA_PAUSED_WARNING.warn(format_args!(
             "the replica {}-{} does not fit: records in memory take {used} bytes, and the rest is \
              kept for other partitions. It stays out of the ISR until there is room ({remedy}, \
              reassign it, or raise --memory-bytes)",
@@ -271,16 +272,16 @@ impl LocalLog {
     /// also covers the batch itself, so that [`Log::has_capacity`] predicts the write.
     fn ensure_reserve(&self, bytes: usize) -> io::Result<()> {
         let claimed = match self.config.compaction {
-            _ if self.resources.is_internal => 2 * bytes + BLOCK,
+            _ if self.resources.is_internal => 2 * bytes + DISK_BLOCK_BYTES,
             Some(_) => bytes,
             None => 0,
         };
-        self.resources.reserve.ensure(claimed + BLOCK)
+        self.resources.reserve.ensure(claimed + DISK_BLOCK_BYTES)
     }
 }
 
 /// Logs an I/O error, and returns the retriable `KAFKA_STORAGE_ERROR`.
 pub(super) fn storage_error(error: &io::Error) -> ErrorCode {
-    FAILED.warn(format_args!("writes are refused: {error}"));
+    STORAGE_ERROR_WARNING.warn(format_args!("writes are refused: {error}"));
     ErrorCode::KafkaStorageError
 }

@@ -3,9 +3,9 @@
 use std::fs;
 
 /// The default of `--memory-bytes` if the machine does not report its memory.
-const MEMORY: usize = 1 << 30;
+const FALLBACK_MEMORY_BYTES: usize = 1 << 30;
 /// The limit on open files to request, and to assume if the system reports none.
-const FILES: usize = 1 << 20;
+const MAX_OPEN_FILES: usize = 1 << 20;
 
 /// Half of the machine's memory, or half of the cgroup memory limit if that is lower.
 pub(crate) fn memory() -> usize {
@@ -13,7 +13,7 @@ pub(crate) fn memory() -> usize {
     let limits =
         limits.iter().filter_map(|path| fs::read_to_string(path).ok()?.trim().parse().ok());
     let all = fs::read_to_string("/proc/meminfo").ok().and_then(|content| total(&content));
-    all.into_iter().chain(limits).min().map_or(MEMORY, |bytes: usize| bytes / 2)
+    all.into_iter().chain(limits).min().map_or(FALLBACK_MEMORY_BYTES, |bytes: usize| bytes / 2)
 }
 
 /// Parses the line `MemTotal:  16318440 kB` into bytes.
@@ -24,6 +24,6 @@ fn total(meminfo: &str) -> Option<usize> {
 
 /// Raises the soft limit on file descriptors, and returns the resulting limit.
 pub(crate) fn open_files() -> usize {
-    let limit = rlimit::increase_nofile_limit(FILES as u64).ok();
-    limit.and_then(|limit| limit.try_into().ok()).unwrap_or(FILES)
+    let limit = rlimit::increase_nofile_limit(MAX_OPEN_FILES as u64).ok();
+    limit.and_then(|limit| limit.try_into().ok()).unwrap_or(MAX_OPEN_FILES)
 }

@@ -37,11 +37,11 @@ pub(crate) struct Limits {
     /// The number of connections.
     pub(crate) connections: usize,
     /// The size of each pool: for incoming requests, requests being handled, and responses. Each
-    /// pool also has `small` bytes for small reservations.
+    /// pool also has `small_reservations` bytes for small reservations.
     pub(crate) pool: usize,
-    pub(crate) small: usize,
+    pub(crate) small_reservations: usize,
     /// One decoded request with its response.
-    pub(crate) decoded: usize,
+    pub(crate) decoded_bytes: usize,
 }
 
 impl Limits {
@@ -62,8 +62,8 @@ impl Limits {
             sessions: share(32, 1),
             connections: args.connections.min(share(64, 6) / CONNECTION_BYTES),
             pool: share(16, 4),
-            small: share(256, 1),
-            decoded: share(4, 12),
+            small_reservations: share(256, 1),
+            decoded_bytes: share(4, 12),
         }
     }
 

@@ -47,7 +47,7 @@ impl Journal {
     pub(crate) fn allocate_producer_ids(&self) -> Option<ProducerIdBlock> {
         let length = ProducerIdBlock::LENGTH;
         let first = match self {
-            Self::InFiles(metadata, _) => lock(metadata).take_producer_ids().ok()?.start,
+            Self::InFiles(metadata, _) => lock(metadata).allocate_producer_id_block().ok()?.start,
             Self::InMemory(next) => next.fetch_add(length.into(), Ordering::Relaxed),
         };
         ProducerIdBlock::new(first, length).ok()

@@ -37,11 +37,11 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Which kind of shutdown was requested.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Stop {
-    No,
+pub(crate) enum Shutdown {
+    NotRequested,
     /// After the partitions have other leaders.
     Controlled,
-    Now,
+    Immediate,
 }
 
 struct Member<'a> {
@@ -55,7 +55,7 @@ struct Member<'a> {
     epoch: watch::Sender<Option<i64>>,
     /// Whether an applied image has shown the broker as unfenced.
     is_unfenced: watch::Sender<bool>,
-    stop: &'a watch::Sender<Stop>,
+    stop: &'a watch::Sender<Shutdown>,
     /// The fatal error that shuts the broker down.
     fatal: Mutex<Option<MembershipError>>,
 }
@@ -64,7 +64,7 @@ struct Member<'a> {
 pub(crate) async fn run(
     quorum: &Quorum,
     advertised: &Endpoint,
-    stop: &watch::Sender<Stop>,
+    stop: &watch::Sender<Shutdown>,
     serve: impl FnOnce(),
 ) -> Result<(), MembershipError> {
     let observer = observer::run(quorum);
@@ -73,7 +73,7 @@ pub(crate) async fn run(
     tokio::select! {
         Err(fatal) = &mut observer => return Err(fatal),
         checked = catch_up(quorum, &config) => checked?,
-        () = wait_until(stop, |stop| *stop > Stop::No) => return Ok(()),
+        () = wait_until(stop, |stop| *stop > Shutdown::NotRequested) => return Ok(()),
     }
     let interval = Duration::from_millis(config.heartbeat_interval_ms.into());
     let member = Member {
@@ -93,12 +93,12 @@ pub(crate) async fn run(
         tokio::join!(
             async {
                 let Err(fatal) = observer.await;
-                member.fail(fatal, Stop::Controlled);
+                member.fail(fatal, Shutdown::Controlled);
             },
             async {
                 wait_until(&disk::FAILURE, Option::is_some).await;
                 if let Err(fatal) = check_disk() {
-                    member.fail(fatal, Stop::Controlled);
+                    member.fail(fatal, Shutdown::Controlled);
                 }
             },
             member.send_heartbeats(interval),
@@ -156,7 +156,9 @@ async fn catch_up(quorum: &Quorum, config: &LifecycleConfig) -> Result<(), Membe
             let leader = (leader.id, format!("{}:{}", leader.host, leader.port));
             return check_cluster(&quorum.args, &config.registration, update.image(), leader);
         }
-        timeout(registration_timeout, quorum.loaded.notified()).await.map_err(unreachable)?;
+        timeout(registration_timeout, quorum.metadata_loaded.notified())
+            .await
+            .map_err(unreachable)?;
     }
 }
 
@@ -175,7 +177,7 @@ impl Member<'_> {
     }
 
     /// Stops the broker with an error. Only the first error is kept.
-    fn fail(&self, fatal: MembershipError, how: Stop) {
+    fn fail(&self, fatal: MembershipError, how: Shutdown) {
         lock(&self.fatal).get_or_insert_with(|| {
             error!("shutting down: {fatal}");
             fatal
@@ -244,7 +246,7 @@ impl Member<'_> {
                 self.apply(update).await?;
             }
             tokio::select! {
-                () = self.quorum.loaded.notified() => {}
+                () = self.quorum.metadata_loaded.notified() => {}
                 () = wait_until(&self.state, |state| *state == BrokerState::ShuttingDown) => {}
             }
         }
@@ -258,11 +260,11 @@ impl Member<'_> {
         let (epoch, is_unfenced) =
             (own.map(BrokerRegistration::epoch), own.is_some_and(|it| !it.is_fenced()));
         if let Err(fatal) = check_acls(&self.quorum.args, update.image()) {
-            self.fail(fatal, Stop::Controlled);
+            self.fail(fatal, Shutdown::Controlled);
         }
         let Some(epoch) = epoch else {
             if is_open {
-                self.fail(MembershipError::Unregistered { id }, Stop::Now);
+                self.fail(MembershipError::Unregistered { id }, Shutdown::Immediate);
             }
             self.input(|lifecycle, now| lifecycle.handle_update(&update, now));
             return Ok(());
@@ -312,8 +314,10 @@ impl Member<'_> {
     }
 
     async fn stop_on_request(&self) {
-        wait_until(self.stop, |stop| *stop > Stop::No).await;
-        if *self.stop.borrow() == Stop::Controlled && *self.state.borrow() == BrokerState::Running {
+        wait_until(self.stop, |stop| *stop > Shutdown::NotRequested).await;
+        if *self.stop.borrow() == Shutdown::Controlled
+            && *self.state.borrow() == BrokerState::Running
+        {
             info!("moving leadership to other brokers; another signal stops the broker at once");
             self.quorum
                 .publisher
@@ -321,7 +325,7 @@ impl Member<'_> {
                 .update(|replication, _| replication.begin_controlled_shutdown());
             self.input(BrokerLifecycle::shut_down);
             tokio::select! {
-                () = wait_until(self.stop, |stop| *stop == Stop::Now) => {}
+                () = wait_until(self.stop, |stop| *stop == Shutdown::Immediate) => {}
                 () = sleep(SHUTDOWN_TIMEOUT) => warn!("the controlled shutdown has timed out"),
             }
         }
@@ -363,7 +367,7 @@ mod tests {
                     --config initial.broker.registration.timeout.ms=10 --data-dir";
         let args = Args::parse_from(line.split_whitespace().chain(directory.path().to_str()));
         let broker = Broker::new(args).unwrap();
-        let MetadataSource::Quorum(quorum) = &broker.source else { panic!("no member") };
+        let MetadataSource::Quorum(quorum) = &broker.metadata_source else { panic!("no member") };
         // No observer runs, so no connection is made.
         quorum.controller.quorum.send_modify(|state| state.high_watermark = Some(10));
         let config = lifecycle_config(quorum, &quorum.args.controllers[0]);

@@ -62,7 +62,7 @@ pub(crate) struct Quorum {
     identity: Identity,
     loader: Mutex<MetadataLoader>,
     /// Notified when the loader has something to publish, or a part of a snapshot has arrived.
-    loaded: Notify,
+    metadata_loaded: Notify,
     /// The directory assignments and topic creations that are queued or in flight to the
     /// controller.
     assignments: watch::Sender<BTreeSet<DirectoryAssignment>>,
@@ -120,7 +120,7 @@ impl StoredMetadata {
                 default_partitions: args.partitions,
                 identity,
                 loader: Mutex::default(),
-                loaded: Notify::new(),
+                metadata_loaded: Notify::new(),
                 assignments: watch::Sender::default(),
                 missing_topics: watch::Sender::default(),
             })),

@@ -34,7 +34,7 @@ struct Observer<'a> {
     /// The batches that are not committed yet.
     log: Vec<LogBatch>,
     /// The snapshot that is being fetched, and the complete snapshot that waits to be loaded.
-    incoming: Vec<u8>,
+    partial_snapshot: Vec<u8>,
     snapshot: Vec<u8>,
 }
 
@@ -53,7 +53,7 @@ pub(super) async fn run(quorum: &Quorum) -> Result<Infallible, MembershipError> 
         random,
         state: QuorumState::default(),
         log: Vec::new(),
-        incoming: Vec::new(),
+        partial_snapshot: Vec::new(),
         snapshot: Vec::new(),
     };
     loop {
@@ -126,15 +126,17 @@ impl Observer<'_> {
                 let _faults_are_logged =
                     lock(loader).load_batches(&bytes).map_err(MembershipError::log)?;
                 replica.applied(to, random, now);
-                self.quorum.loaded.notify_one();
+                self.quorum.metadata_loaded.notify_one();
             }
-            ReplicaEffect::OpenSnapshot(_) | ReplicaEffect::DropSnapshot => self.incoming.clear(),
+            ReplicaEffect::OpenSnapshot(_) | ReplicaEffect::DropSnapshot => {
+                self.partial_snapshot.clear()
+            }
             ReplicaEffect::WriteSnapshot(bytes) => {
-                self.incoming.extend_from_slice(&bytes);
-                self.quorum.loaded.notify_one();
+                self.partial_snapshot.extend_from_slice(&bytes);
+                self.quorum.metadata_loaded.notify_one();
             }
             ReplicaEffect::InstallSnapshot(id) => {
-                self.snapshot = mem::take(&mut self.incoming);
+                self.snapshot = mem::take(&mut self.partial_snapshot);
                 let reader = SnapshotReader::open(&self.snapshot).map_err(MembershipError::log)?;
                 let records = reader.control_records().map_err(MembershipError::log)?;
                 self.log.clear();
@@ -145,7 +147,7 @@ impl Observer<'_> {
                 let faults = lock(loader).load_snapshot(id.offset, id.epoch, &snapshot);
                 let _faults_are_logged = faults.map_err(MembershipError::log)?;
                 replica.applied(id.offset, random, now);
-                self.quorum.loaded.notify_one();
+                self.quorum.metadata_loaded.notify_one();
             }
             ReplicaEffect::LeaderChanged { leader_id: Some(controller), epoch } => {
                 info!(controller, epoch, "found the active controller");

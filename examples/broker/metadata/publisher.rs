@@ -6,7 +6,7 @@
 //! published, and then the steps are executed. Until its step is executed, a new leader responds
 //! with `NOT_LEADER_OR_FOLLOWER`.
 
-use crate::config::{Defaults, TopicConfig, overrides_in};
+use crate::config::{BrokerDefaults, TopicConfig, overrides_in};
 use crate::coordinator::Coordinators;
 use crate::internal::is_internal;
 use crate::log::{LogManager, RecoveryStats, UnopenedLog};
@@ -28,7 +28,7 @@ use std::sync::{Arc, Mutex};
 use tracing::{error, warn};
 
 /// An internal topic of up to this many bytes is created even if memory is full.
-const MAX_INTERNAL: usize = 8 << 10;
+const MAX_INTERNAL_TOPIC_BYTES: usize = 8 << 10;
 
 /// The replicas that an update adds (`Some`) or removes, by topic and index.
 type ReplicaChanges = BTreeMap<TopicId, Vec<(i32, Option<Arc<Partition>>)>>;
@@ -43,7 +43,7 @@ pub(crate) struct Publisher {
     pub(crate) store: Option<Arc<Store>>,
     pub(crate) stats: Arc<Stats>,
     /// The default configs of topics and groups.
-    pub(crate) defaults: Defaults,
+    pub(crate) defaults: BrokerDefaults,
     /// The memory limit for topics, excluding their records.
     pub(crate) topic_bytes_max: usize,
     /// The topic memory beyond `topic_bytes_max`, which counts against the memory for records.
@@ -120,12 +120,13 @@ impl Publisher {
     /// Whether there is memory for a topic to grow by `additional` bytes. Beyond `topic_bytes_max`,
     /// topics may use up to half of the memory for records.
     pub(super) fn has_capacity(&self, topics: &Topics, name: &str, additional: usize) -> bool {
-        let records = &self.logs.clients.records;
+        let records = &self.logs.client_resources.records;
         let excess = (topics.memory + additional).saturating_sub(self.topic_bytes_max);
         let is_within_limit =
             excess <= records.max() / 2 && excess.min(additional) <= records.available();
-        let is_needed =
-            is_internal(name) && topics.by_name(name).is_none() && additional < MAX_INTERNAL;
+        let is_needed = is_internal(name)
+            && topics.by_name(name).is_none()
+            && additional < MAX_INTERNAL_TOPIC_BYTES;
         is_within_limit || additional == 0 || is_needed
     }
 
@@ -254,7 +255,7 @@ impl Publisher {
                 }
             }
             let topic = Topic { id, name: view.name().into(), config, replicas: entries };
-            if self.logs.clients.is_replicated {
+            if self.logs.client_resources.is_replicated {
                 warn_of_ignored_configs(&topic, before.by_id(id).map(AsRef::as_ref));
             }
             topics.put(topic);

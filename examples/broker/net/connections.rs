@@ -20,12 +20,12 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a new connection waits for a slot before a warning is logged.
 const WARN_AFTER: Duration = Duration::from_secs(5);
 
-static FULL: RateLimitedWarning = RateLimitedWarning::new();
+static CONNECTION_LIMIT_WARNING: RateLimitedWarning = RateLimitedWarning::new();
 
 /// The open connections.
 #[derive(Debug)]
 pub(crate) struct Connections {
-    count: usize,
+    slot_count: usize,
     slots: Arc<Semaphore>,
     open: Mutex<HashMap<u64, Arc<Activity>>>,
 }
@@ -50,9 +50,9 @@ impl Connections {
     /// Allows `max` connections, or fewer if the limit on open files is lower.
     pub(crate) fn new(max: usize) -> Arc<Self> {
         let files = machine::open_files();
-        let count = max.min(files - (files / 4).min(1_000)).max(1);
-        let slots = Arc::new(Semaphore::new(count.min(Semaphore::MAX_PERMITS)));
-        Arc::new(Self { count, slots, open: Mutex::default() })
+        let slot_count = max.min(files - (files / 4).min(1_000)).max(1);
+        let slots = Arc::new(Semaphore::new(slot_count.min(Semaphore::MAX_PERMITS)));
+        Arc::new(Self { slot_count, slots, open: Mutex::default() })
     }
 
     /// Waits for a free slot, and assigns it to the connection with this id.
@@ -67,9 +67,9 @@ impl Connections {
                 break slot.ok()?;
             }
             if waits_since.elapsed() >= WARN_AFTER {
-                FULL.warn(format_args!(
+                CONNECTION_LIMIT_WARNING.warn(format_args!(
                     "clients have to wait, for {} are connected and busy (--connections, ulimit -n)",
-                    self.count
+                    self.slot_count
                 ));
             }
         };

@@ -25,13 +25,13 @@ impl IncomingFrame {
         stream: &mut (impl AsyncRead + Unpin),
         max: usize,
     ) -> io::Result<Option<Self>> {
-        let claimed = match stream.read_i32().await {
-            Ok(claimed) => claimed,
+        let length_prefix = match stream.read_i32().await {
+            Ok(length_prefix) => length_prefix,
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(None),
             Err(error) => return Err(error),
         };
-        let len = usize::try_from(claimed).ok().filter(|len| *len <= max);
-        let len = len.ok_or_else(|| invalid_length(claimed, max))?;
+        let len = usize::try_from(length_prefix).ok().filter(|len| *len <= max);
+        let len = len.ok_or_else(|| invalid_length(length_prefix, max))?;
         Ok(Some(Self { len, bytes: BytesMut::new() }))
     }
 
@@ -57,11 +57,11 @@ impl IncomingFrame {
 }
 
 /// The error for an invalid length prefix. Most often the peer uses another protocol.
-fn invalid_length(claimed: i32, max: usize) -> io::Error {
-    let reason = match &claimed.to_be_bytes() {
+fn invalid_length(length_prefix: i32, max: usize) -> io::Error {
+    let reason = match &length_prefix.to_be_bytes() {
         [0x16, 0x03, ..] => "a TLS handshake, but the broker has only plaintext".to_owned(),
         b"GET " | b"HEAD" | b"POST" | b"PUT " | b"PRI " => "an HTTP request".to_owned(),
-        _ => format!("a request of {claimed} bytes, and the limit is {max}"),
+        _ => format!("a request of {length_prefix} bytes, and the limit is {max}"),
     };
     io::Error::new(io::ErrorKind::InvalidData, format!("received {reason}"))
 }

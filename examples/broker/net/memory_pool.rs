@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 use tokio::time::timeout;
 
 /// Reservations up to this size have a separate budget, which large reservations cannot use.
-pub(crate) const SMALL: usize = 8 << 10;
+pub(crate) const SMALL_RESERVATION_BYTES: usize = 8 << 10;
 /// How often a waiter retries, and how long a failed reservation keeps the pool under pressure.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 const PRESSURE_DURATION: Duration = Duration::from_secs(2);
@@ -57,11 +57,17 @@ impl MemoryPool {
         self.large.available()
     }
 
+    /// The bytes of all reservations, which `available` hides once they exceed the pool.
+    #[cfg(test)]
+    pub(crate) fn used(&self) -> usize {
+        self.small.used() + self.large.used()
+    }
+
     /// Reserves without waiting, or puts the pool under pressure. A reservation of more than three
     /// quarters of the pool is granted when three quarters are free.
     pub(crate) fn try_reserve(self: &Arc<Self>, bytes: usize) -> Option<Reservation> {
         let mut queue = lock(&self.queue);
-        let budget = if bytes <= SMALL.min(self.small.available()) {
+        let budget = if bytes <= SMALL_RESERVATION_BYTES.min(self.small.available()) {
             &self.small
         } else if bytes.min(self.large.max() / 4 * 3) <= self.large.available() {
             &self.large
@@ -93,7 +99,7 @@ impl MemoryPool {
         let waiter = self.enqueue(arrived, Arc::clone(&freed));
         loop {
             let is_next = lock(&self.queue).waiters.keys().next_back() == Some(&waiter.1);
-            if (is_next || bytes <= SMALL)
+            if (is_next || bytes <= SMALL_RESERVATION_BYTES)
                 && let Some(reservation) = self.try_reserve(bytes)
             {
                 return reservation;

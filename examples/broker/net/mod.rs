@@ -47,7 +47,7 @@ pub(crate) struct Network {
     max_request: usize,
     requests: Arc<MemoryPool>,
     /// The working memory of requests that are being handled or wait for records.
-    pub(crate) work: Arc<MemoryPool>,
+    pub(crate) working_memory: Arc<MemoryPool>,
     pub(crate) responses: Arc<MemoryPool>,
     /// One permit for each request that may decompress concurrently.
     pub(crate) decompression_permits: Semaphore,
@@ -67,11 +67,11 @@ struct Transfer {
 
 impl Network {
     pub(crate) fn new(limits: &Limits) -> Self {
-        let pool = || MemoryPool::new(limits.pool, limits.small);
+        let pool = || MemoryPool::new(limits.pool, limits.small_reservations);
         Self {
             max_request: MAX_REQUEST.min(limits.pool),
             requests: pool(),
-            work: pool(),
+            working_memory: pool(),
             responses: pool(),
             decompression_permits: Semaphore::new(limits.decompression_permits()),
             queries: MemoryPool::new(QUERY_PERMIT, 0),
@@ -149,20 +149,20 @@ impl Transfer {
 /// copied.
 #[derive(Debug, Default)]
 pub(crate) struct Frame {
-    /// Invariant: no piece is empty.
-    pieces: VecDeque<Bytes>,
+    /// Invariant: no buffer is empty.
+    buffers: VecDeque<Bytes>,
     len: usize,
 }
 
 impl Frame {
     /// Builds a length-prefixed frame; `None` if the payload is too large for the length field.
-    pub(crate) fn of(pieces: impl IntoIterator<Item = Bytes>) -> Option<Self> {
-        let mut pieces: VecDeque<_> =
-            pieces.into_iter().filter(|piece| !piece.is_empty()).collect();
-        let len = pieces.iter().map(Bytes::len).sum::<usize>();
+    pub(crate) fn of(buffers: impl IntoIterator<Item = Bytes>) -> Option<Self> {
+        let mut buffers: VecDeque<_> =
+            buffers.into_iter().filter(|buffer| !buffer.is_empty()).collect();
+        let len = buffers.iter().map(Bytes::len).sum::<usize>();
         let prefix = i32::try_from(len).ok()?.to_be_bytes();
-        pieces.push_front(Bytes::copy_from_slice(&prefix));
-        Some(Self { pieces, len: prefix.len() + len })
+        buffers.push_front(Bytes::copy_from_slice(&prefix));
+        Some(Self { buffers, len: prefix.len() + len })
     }
 }
 
@@ -172,28 +172,28 @@ impl Buf for Frame {
     }
 
     fn chunk(&self) -> &[u8] {
-        self.pieces.front().map_or(&[], |piece| piece)
+        self.buffers.front().map_or(&[], |buffer| buffer)
     }
 
     fn chunks_vectored<'a>(&'a self, slices: &mut [IoSlice<'a>]) -> usize {
         let mut left = MAX_WRITE;
-        let pieces = self.pieces.iter().map_while(|piece| {
-            let part = piece.get(..left.min(piece.len())).filter(|part| !part.is_empty())?;
+        let buffers = self.buffers.iter().map_while(|buffer| {
+            let part = buffer.get(..left.min(buffer.len())).filter(|part| !part.is_empty())?;
             left -= part.len();
             Some(IoSlice::new(part))
         });
-        slices.iter_mut().zip(pieces).map(|(slice, piece)| *slice = piece).count()
+        slices.iter_mut().zip(buffers).map(|(slice, buffer)| *slice = buffer).count()
     }
 
     fn advance(&mut self, mut bytes: usize) {
         self.len -= bytes;
-        while let Some(first) = self.pieces.front_mut() {
+        while let Some(first) = self.buffers.front_mut() {
             if bytes < first.len() {
                 first.advance(bytes);
                 return;
             }
             bytes -= first.len();
-            self.pieces.pop_front();
+            self.buffers.pop_front();
         }
     }
 }
@@ -221,11 +221,11 @@ mod tests {
 
     #[test]
     fn a_frame_is_sent_in_bounded_writes() {
-        let pieces = [(1, 10), (2, 3 * MAX_WRITE), (3, 0), (4, 7)];
-        let pieces = pieces.map(|(byte, len)| Bytes::from(vec![byte; len]));
+        let buffers = [(1, 10), (2, 3 * MAX_WRITE), (3, 0), (4, 7)];
+        let buffers = buffers.map(|(byte, len)| Bytes::from(vec![byte; len]));
         let len = u32::try_from(3 * MAX_WRITE + 17).unwrap();
-        let all = [&len.to_be_bytes()[..], &pieces.concat()].concat();
-        let mut frame = Frame::of(pieces).unwrap();
+        let all = [&len.to_be_bytes()[..], &buffers.concat()].concat();
+        let mut frame = Frame::of(buffers).unwrap();
         let (mut sent, mut writes) = (Vec::new(), 0);
         while frame.has_remaining() {
             let mut slices = [IoSlice::new(&[]); 3];

@@ -4,7 +4,7 @@ use super::connections::{Connection, Connections};
 use super::memory_pool::Reservation;
 use super::{Frame, Network, write};
 use crate::console::RateLimitedWarning;
-use crate::stats::{Client, Stats};
+use crate::stats::{ClientStats, Stats};
 use bytes::Bytes;
 use kafka_coordination::wire::Preamble;
 use kafka_protocol::messages::ApiKey;
@@ -21,25 +21,25 @@ const DISCONNECT_CHECK: Duration = Duration::from_secs(1);
 
 static ACCEPT_FAILED: RateLimitedWarning = RateLimitedWarning::new();
 
-/// The client at the other end of a connection.
+/// The state of a connection, and of the client at its other end.
 #[derive(Debug)]
-pub(crate) struct Peer {
+pub(crate) struct ConnectionState {
     /// The local address of the connection, at which the client is known to reach the broker.
     pub(crate) local_address: SocketAddr,
     /// The client's address.
     pub(crate) remote_address: SocketAddr,
     /// The counters for the client software name and version in the `ApiVersions` request.
-    pub(crate) client: Arc<Client>,
+    pub(crate) client: Arc<ClientStats>,
     /// The memory for the response to the current request.
     pub(crate) response: Option<Reservation>,
     /// The working memory of the current request, and how many of its bytes are not for records.
-    pub(crate) work: Option<(Reservation, usize)>,
+    pub(crate) working_memory: Option<(Reservation, usize)>,
 }
 
-impl Peer {
+impl ConnectionState {
     /// Frees the memory for the records of a `Produce` request, once they are in their logs.
     pub(crate) fn release_records(&mut self) {
-        if let Some((reservation, without_records)) = &mut self.work {
+        if let Some((reservation, without_records)) = &mut self.working_memory {
             reservation.shrink_to(*without_records);
         }
     }
@@ -60,13 +60,13 @@ pub(crate) enum RequestOutcome {
 
 /// Turns requests into responses.
 pub(crate) trait Handler: Send + Sync + 'static {
-    /// Handles the request in `frame`. `received` is the frame's memory reservation. The
-    /// reservation for the response is stored in `peer`.
+    /// Handles the request in `frame`. `request_reservation` is the frame's memory reservation.
+    /// The reservation for the response is stored in `peer`.
     fn handle(
         &self,
-        peer: &mut Peer,
+        peer: &mut ConnectionState,
         frame: Bytes,
-        received: Reservation,
+        request_reservation: Reservation,
     ) -> impl Future<Output = RequestOutcome> + Send;
 }
 
@@ -109,16 +109,16 @@ impl<H: Handler> Server<H> {
     /// response.
     async fn serve(&self, connection: &Connection, mut stream: TcpStream) -> io::Result<()> {
         stream.set_nodelay(true)?;
-        let mut peer = Peer {
+        let mut peer = ConnectionState {
             local_address: stream.local_addr()?,
             remote_address: stream.peer_addr()?,
             client: self.stats.client("", ""),
             response: None,
-            work: None,
+            working_memory: None,
         };
         loop {
             let request = self.network.read(&mut stream);
-            let Some((request, received)) =
+            let Some((request, request_reservation)) =
                 connection.next_request(request).await.transpose()?.flatten()
             else {
                 return Ok(());
@@ -129,7 +129,7 @@ impl<H: Handler> Server<H> {
             let reply = tokio::select! {
                 biased;
                 // Boxed, so that the future of an idle connection is small.
-                reply = Box::pin(self.handler.handle(&mut peer, request, received)) => reply,
+                reply = Box::pin(self.handler.handle(&mut peer, request, request_reservation)) => reply,
                 // Dropping the request's future aborts a waiting fetch.
                 () = disconnected(&stream), if !is_produce => return Ok(()),
             };

@@ -3,7 +3,7 @@
 use super::{Partition, Replicas};
 use crate::console::RateLimitedWarning;
 use crate::internal::is_internal;
-use crate::log::{self, Log, Store};
+use crate::log::{self, Log, StoreBatch};
 use crate::records::compression::{self, invalid};
 use crate::storage::Priority;
 use crate::sync::lock;
@@ -29,7 +29,7 @@ impl Partition {
     pub(crate) fn poll<T>(
         &self,
         priority: Priority,
-        mut poll: impl FnMut(&mut PartitionLog, Store<'_>) -> Option<T>,
+        mut poll: impl FnMut(&mut PartitionLog, StoreBatch<'_>) -> Option<T>,
     ) -> Option<T> {
         let mut log = self.log_with_capacity(Some(priority));
         self.replicas.sync(self.id, &mut log.state);
@@ -83,7 +83,7 @@ impl Partition {
                 return Ok(());
             }
             offset = slice.end;
-            for mut rest in slice.pieces.iter().map(|piece| &piece[..]) {
+            for mut rest in slice.chunks.iter().map(|chunk| &chunk[..]) {
                 while !rest.is_empty() {
                     let (batch, after) = RecordBatch::read_first(rest).map_err(invalid)?;
                     let corrupt = |error| self.log().damaged_at(batch.header().base_offset, error);

@@ -19,7 +19,7 @@ mod retention;
 
 pub(crate) use replicas::{Replicas, ReplicationWait};
 
-use crate::log::{Log, Slice, Store};
+use crate::log::{Log, Slice, StoreBatch};
 use crate::storage::Priority;
 use crate::sync::lock;
 use bytes::Bytes;
@@ -146,7 +146,7 @@ impl Partition {
     fn write(
         &self,
         timeout_ms: Option<i32>,
-        append: impl FnOnce(&mut PartitionLog, Timestamp, Store<'_>) -> Result<Appended, LogError>,
+        append: impl FnOnce(&mut PartitionLog, Timestamp, StoreBatch<'_>) -> Result<Appended, LogError>,
     ) -> Result<AppendResult, LogError> {
         let (mut log, now) = (self.log(), self.replicas.timestamp());
         let pending = self.replicas.begin_append(&log.state, timeout_ms);
@@ -170,9 +170,9 @@ impl Partition {
         let mut log = self.log();
         let read = self.replicas.update(|it, now| it.read(&mut log.state, origin, params, now));
         log.state.read(read, |offsets| {
-            let Slice { pieces, size, end } = log.read(offsets, max_bytes, min_one_batch);
+            let Slice { chunks, size, end } = log.read(offsets, max_bytes, min_one_batch);
             let size_bytes = u32::try_from(size).unwrap_or(u32::MAX);
-            ReadRecords { records: pieces, size_bytes, end_offset: end }
+            ReadRecords { records: chunks, size_bytes, end_offset: end }
         })
     }
 

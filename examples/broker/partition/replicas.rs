@@ -39,9 +39,9 @@ struct State {
     /// The queued requests to other brokers and to the controller.
     requests: VecDeque<ReplicationEffect>,
     /// This broker's replicas of the internal topics.
-    internal: HashMap<TopicIdPartition, Weak<Partition>>,
+    internal_partitions: HashMap<TopicIdPartition, Weak<Partition>>,
     /// The deadline for which the timer is armed.
-    armed: Option<Monotonic>,
+    timer_deadline: Option<Monotonic>,
 }
 
 /// The result of a delayed request: its error code, and for `DeleteRecords` the low watermark.
@@ -106,8 +106,8 @@ impl Replicas {
             last_request: RequestId(0),
             waiting: HashMap::new(),
             requests: VecDeque::new(),
-            internal: HashMap::new(),
-            armed: None,
+            internal_partitions: HashMap::new(),
+            timer_deadline: None,
         });
         Arc::new(Self { state, sessions, has_requests: Notify::new(), timer: Notify::new(), clock })
     }
@@ -190,16 +190,16 @@ impl Replicas {
 
     pub(super) fn register(&self, partition: &Arc<Partition>) {
         if is_internal(&partition.topic) {
-            lock(&self.state).internal.insert(partition.id, Arc::downgrade(partition));
+            lock(&self.state).internal_partitions.insert(partition.id, Arc::downgrade(partition));
         }
     }
 
     pub(super) fn unregister(&self, partition: &Partition) {
-        lock(&self.state).internal.remove(&partition.id);
+        lock(&self.state).internal_partitions.remove(&partition.id);
     }
 
     pub(super) fn internal_partitions(&self) -> Vec<Arc<Partition>> {
-        lock(&self.state).internal.values().filter_map(Weak::upgrade).collect()
+        lock(&self.state).internal_partitions.values().filter_map(Weak::upgrade).collect()
     }
 
     /// Waits for the next request to another broker or to the controller. Only one task may wait at
@@ -218,8 +218,8 @@ impl Replicas {
         loop {
             let deadline = self.call(None, |state, now| {
                 state.replication.handle_timeout(now);
-                state.armed = state.replication.next_deadline();
-                state.armed
+                state.timer_deadline = state.replication.next_deadline();
+                state.timer_deadline
             });
             let ms = deadline.map(|it| u64::try_from(it.millis_since(self.now())).unwrap_or(0));
             let _ = timeout(ms.map_or(Duration::MAX, Duration::from_millis), self.timer.notified())
@@ -258,8 +258,10 @@ impl Replicas {
             }
         }
         let deadline = state.replication.next_deadline();
-        if deadline.is_some_and(|deadline| state.armed.is_none_or(|armed| deadline < armed)) {
-            state.armed = deadline;
+        if deadline.is_some_and(|deadline| {
+            state.timer_deadline.is_none_or(|timer_deadline| deadline < timer_deadline)
+        }) {
+            state.timer_deadline = deadline;
             self.timer.notify_one();
         }
         result
@@ -269,7 +271,7 @@ impl Replicas {
 fn wake_coordinator(state: &State, change: &PartitionChange) {
     if is_internal(&change.topic)
         && (change.changes.high_watermark || change.changes.leadership)
-        && let Some(partition) = state.internal.get(&change.id).and_then(Weak::upgrade)
+        && let Some(partition) = state.internal_partitions.get(&change.id).and_then(Weak::upgrade)
     {
         partition.changed.notify_one();
     }

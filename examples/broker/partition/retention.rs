@@ -30,10 +30,10 @@ impl Partition {
             return Err(ErrorCode::OffsetOutOfRange);
         }
         log.store_start(offset)?;
-        let commit = self.replicas.delete_records(&mut log.state, offset, timeout_ms)?;
+        let replication_wait = self.replicas.delete_records(&mut log.state, offset, timeout_ms)?;
         // After an error, the next retention check deletes the remaining files.
         let _ = log.delete_below_start(self.replicas.timestamp());
-        Ok(commit)
+        Ok(replication_wait)
     }
 
     /// Deletes the records that exceed the retention size or time. The log start offset may have

@@ -69,8 +69,8 @@ pub(super) fn unicode(name: &str) -> Option<ClassUnicode> {
     match regex_syntax::parse(&format!(r"\p{{{property}={name}}}")).ok()?.into_kind() {
         HirKind::Class(Class::Unicode(class)) => Some(class),
         HirKind::Literal(Literal(bytes)) => {
-            let only = str::from_utf8(&bytes).ok()?.chars().next()?;
-            Some(range(only.into(), only.into()))
+            let only_char = str::from_utf8(&bytes).ok()?.chars().next()?;
+            Some(range(only_char.into(), only_char.into()))
         }
         _ => None,
     }

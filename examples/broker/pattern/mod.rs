@@ -13,7 +13,7 @@ use regex_automata::meta::Regex;
 use regex_syntax::hir::{Hir, HirKind, Literal, Look};
 
 /// The size limit of a compiled expression, in bytes.
-const MAX_COMPILED: usize = 1 << 20;
+const MAX_COMPILED_BYTES: usize = 1 << 20;
 
 /// The character set of the strings that an expression is matched against.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,9 +32,9 @@ impl Pattern {
     /// Compiles an expression; `None` if it is invalid or too large.
     pub(crate) fn new(regex: &str, alphabet: Alphabet) -> Option<Self> {
         let parsed = parser::parse(regex, alphabet)?;
-        let whole = Hir::concat(vec![Hir::look(Look::Start), parsed, Hir::look(Look::End)]);
-        let config = Regex::config().nfa_size_limit(Some(MAX_COMPILED));
-        Regex::builder().configure(config).build_from_hir(&whole).ok().map(Self)
+        let anchored = Hir::concat(vec![Hir::look(Look::Start), parsed, Hir::look(Look::End)]);
+        let config = Regex::config().nfa_size_limit(Some(MAX_COMPILED_BYTES));
+        Regex::builder().configure(config).build_from_hir(&anchored).ok().map(Self)
     }
 
     /// Whether the expression matches the whole string.

@@ -13,7 +13,7 @@ const MAX_REPEAT: u32 = 1_000;
 /// The maximum nesting depth of groups. The parser and the engine's compiler are recursive.
 const MAX_DEPTH: usize = 100;
 /// The work limit for character classes, counted in ranges and case-folded characters.
-const MAX_WORK: usize = 2_000_000;
+const MAX_CLASS_WORK: usize = 2_000_000;
 
 #[derive(Clone, Copy, Default)]
 struct Flags {
@@ -29,7 +29,7 @@ struct Parser<'a> {
     alphabet: ClassUnicode,
     group_names: HashSet<&'a str>,
     depth: usize,
-    work: usize,
+    class_work: usize,
 }
 
 pub(super) fn parse(regex: &str, alphabet: Alphabet) -> Option<Hir> {
@@ -43,7 +43,7 @@ pub(super) fn parse(regex: &str, alphabet: Alphabet) -> Option<Hir> {
         Alphabet::Unicode => range(0, char::MAX.into()),
     };
     let (flags, group_names) = (Flags::default(), HashSet::new());
-    let mut parser = Parser { rest: regex, flags, alphabet, group_names, depth: 0, work: 0 };
+    let mut parser = Parser { rest: regex, flags, alphabet, group_names, depth: 0, class_work: 0 };
     let parsed = parser.alternation()?;
     parser.rest.is_empty().then_some(parsed)
 }
@@ -61,7 +61,7 @@ impl<'a> Parser<'a> {
     }
 
     /// Consumes the input through `end`, and returns the part before `end`.
-    fn until(&mut self, end: &str) -> Option<&'a str> {
+    fn consume_through(&mut self, end: &str) -> Option<&'a str> {
         let (before, rest) = self.rest.split_once(end)?;
         self.rest = rest;
         Some(before)
@@ -79,7 +79,7 @@ impl<'a> Parser<'a> {
     fn concatenation(&mut self) -> Option<Hir> {
         let mut parts = Vec::new();
         // Whether the last token was a repetition, and the part count after the last repetition.
-        let (mut follows_repetition, mut repeated) = (false, 0);
+        let (mut follows_repetition, mut len_after_repetition) = (false, 0);
         while !self.rest.is_empty() && !self.rest.starts_with(['|', ')']) {
             let Some((min, max)) = self.repetition() else {
                 // RE2J also rejects a repetition of a literal `{`.
@@ -90,14 +90,14 @@ impl<'a> Parser<'a> {
             if follows_repetition || max.unwrap_or(min) > MAX_REPEAT || max.unwrap_or(min) < min {
                 return None;
             }
-            if repeated == parts.len() {
+            if len_after_repetition == parts.len() {
                 // As in `a*(?i)*`, which nests without a group.
                 self.descend()?;
             }
             self.eat("?");
             let sub = Box::new(parts.pop()?);
             parts.push(Hir::repetition(Repetition { min, max, greedy: true, sub }));
-            (follows_repetition, repeated) = (true, parts.len());
+            (follows_repetition, len_after_repetition) = (true, parts.len());
         }
         Some(Hir::concat(parts))
     }
@@ -118,14 +118,14 @@ impl<'a> Parser<'a> {
         let len = inside.find(|it: char| !it.is_ascii_digit() && it != ',')?;
         let (bounds, rest) = inside.split_at(len);
         let rest = rest.strip_prefix('}')?;
-        let number = |digits: &str| {
+        let parse_bound = |digits: &str| {
             let is_valid = digits == "0" || digits.starts_with(|it| matches!(it, '1'..='9'));
             (is_valid && !digits.contains(',')).then(|| digits.parse().unwrap_or(u32::MAX))
         };
         let bounds = match bounds.split_once(',') {
-            None => (number(bounds)?, number(bounds)),
-            Some((min, "")) => (number(min)?, None),
-            Some((min, max)) => (number(min)?, Some(number(max)?)),
+            None => (parse_bound(bounds)?, parse_bound(bounds)),
+            Some((min, "")) => (parse_bound(min)?, None),
+            Some((min, max)) => (parse_bound(min)?, Some(parse_bound(max)?)),
         };
         self.rest = rest;
         Some(bounds)
@@ -152,7 +152,8 @@ impl<'a> Parser<'a> {
         } else if self.eat("(") {
             self.group(parts)?;
         } else if self.eat(r"\Q") {
-            let quoted = self.until(r"\E").unwrap_or_else(|| std::mem::take(&mut self.rest));
+            let quoted =
+                self.consume_through(r"\E").unwrap_or_else(|| std::mem::take(&mut self.rest));
             for literal in quoted.chars().map(u32::from) {
                 parts.push(Hir::class(Class::Unicode(
                     self.finish_class(range(literal, literal), false)?,
@@ -166,9 +167,9 @@ impl<'a> Parser<'a> {
 
     /// Parses a group after its `(`.
     fn group(&mut self, parts: &mut Vec<Hir>) -> Option<()> {
-        let outer = self.flags;
+        let outer_flags = self.flags;
         if self.eat("?P<") || self.eat("?<") {
-            let name = self.until(">")?;
+            let name = self.consume_through(">")?;
             let is_word = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
             if name.is_empty() || !is_word || !self.group_names.insert(name) {
                 return None;
@@ -178,21 +179,21 @@ impl<'a> Parser<'a> {
         }
         self.descend()?;
         parts.push(self.alternation()?);
-        (self.flags, self.depth) = (outer, self.depth - 1);
+        (self.flags, self.depth) = (outer_flags, self.depth - 1);
         self.eat(")").then_some(())
     }
 
     /// Sets the flags after `(?`, and returns the `:` or `)` that ends them.
     fn flags(&mut self) -> Option<char> {
-        let (mut value, mut lacks_flag) = (true, false);
+        let (mut enable, mut lacks_flag) = (true, false);
         loop {
             let next = self.next()?;
             match next {
-                'i' => self.flags.ignore_case = value,
-                'm' => self.flags.multi_line = value,
-                's' => self.flags.dot_matches_newline = value,
+                'i' => self.flags.ignore_case = enable,
+                'm' => self.flags.multi_line = enable,
+                's' => self.flags.dot_matches_newline = enable,
                 'U' => {}
-                '-' if value => value = false,
+                '-' if enable => enable = false,
                 ':' | ')' if !lacks_flag => return Some(next),
                 _ => return None,
             }
@@ -203,7 +204,7 @@ impl<'a> Parser<'a> {
     /// Parses anything that matches one character.
     fn class(&mut self) -> Option<ClassUnicode> {
         if self.eat("[") {
-            self.bracketed()
+            self.bracketed_class()
         } else if self.eat(".") {
             let newline = range('\n'.into(), '\n'.into());
             let excluded =
@@ -218,22 +219,22 @@ impl<'a> Parser<'a> {
     }
 
     /// Parses a bracketed class after its `[`.
-    fn bracketed(&mut self) -> Option<ClassUnicode> {
+    fn bracketed_class(&mut self) -> Option<ClassUnicode> {
         let is_negated = self.eat("^");
-        let mut all = ClassUnicode::empty();
+        let mut class = ClassUnicode::empty();
         // A `]` that comes first is a literal.
         loop {
-            all.union(&self.bracketed_item()?);
-            self.add_work(all.ranges().len())?;
+            class.union(&self.bracketed_item()?);
+            self.add_class_work(class.ranges().len())?;
             if self.eat("]") {
-                return Some(self.negated_if(all, is_negated));
+                return Some(self.negated_if(class, is_negated));
             }
         }
     }
 
     fn bracketed_item(&mut self) -> Option<ClassUnicode> {
         if self.rest.starts_with("[:") && self.rest.contains(":]") {
-            let name = self.until(":]")?.strip_prefix("[:")?;
+            let name = self.consume_through(":]")?.strip_prefix("[:")?;
             let (name, is_negated) = without_caret(name);
             return self.finish_class(posix(name)?, is_negated);
         }
@@ -259,8 +260,11 @@ impl<'a> Parser<'a> {
         if let Some(class) = perl(letter.to_ascii_lowercase()) {
             return self.finish_class(class, is_negated);
         }
-        let name =
-            if self.eat("{") { self.until("}")?.to_owned() } else { self.next()?.to_string() };
+        let name = if self.eat("{") {
+            self.consume_through("}")?.to_owned()
+        } else {
+            self.next()?.to_string()
+        };
         let (name, has_caret) = without_caret(&name);
         self.finish_class(unicode(name)?, is_negated != has_caret)
     }
@@ -270,10 +274,11 @@ impl<'a> Parser<'a> {
         if !self.eat("\\") {
             return self.next().map(u32::from);
         }
-        let octal = self.rest.bytes().take(3).take_while(|it| matches!(it, b'0'..=b'7')).count();
+        let octal_digits =
+            self.rest.bytes().take(3).take_while(|it| matches!(it, b'0'..=b'7')).count();
         // One digit other than 0 would be a backreference.
-        if octal > 1 || self.rest.starts_with('0') {
-            return self.digits(octal, 8);
+        if octal_digits > 1 || self.rest.starts_with('0') {
+            return self.digits(octal_digits, 8);
         }
         if self.eat("x{") {
             let code = self.digits(self.rest.find('}')?, 16)?;
@@ -300,10 +305,10 @@ impl<'a> Parser<'a> {
     /// Restricts a class to the alphabet, case-folds it if the flag `i` is set, and then negates it
     /// if `is_negated`.
     fn finish_class(&mut self, mut class: ClassUnicode, is_negated: bool) -> Option<ClassUnicode> {
-        self.add_work(class.ranges().len())?;
+        self.add_class_work(class.ranges().len())?;
         class.intersect(&self.alphabet);
         if self.flags.ignore_case {
-            self.add_work(class.iter().map(ClassUnicodeRange::len).sum())?;
+            self.add_class_work(class.iter().map(ClassUnicodeRange::len).sum())?;
             class.case_fold_simple();
         }
         Some(self.negated_if(class, is_negated))
@@ -317,9 +322,9 @@ impl<'a> Parser<'a> {
         class
     }
 
-    fn add_work(&mut self, work: usize) -> Option<()> {
-        self.work += work;
-        (self.work <= MAX_WORK).then_some(())
+    fn add_class_work(&mut self, class_work: usize) -> Option<()> {
+        self.class_work += class_work;
+        (self.class_work <= MAX_CLASS_WORK).then_some(())
     }
 }
 

@@ -3,11 +3,11 @@
 use super::{Alphabet, Pattern, literal_prefix};
 
 /// Written by `Patterns.java`, which describes the format.
-const RE2J: &str = include_str!("re2j.txt");
+const RE2J_RESULTS: &str = include_str!("re2j.txt");
 
 #[test]
 fn expressions_are_valid_and_match_as_in_re2j() {
-    let mut lines = RE2J.lines();
+    let mut lines = RE2J_RESULTS.lines();
     let inputs: Vec<_> = lines.next().unwrap().split(' ').collect();
     let mut differences = Vec::new();
     for (expected, regex) in lines.map(|line| line.split_once(' ').unwrap()) {
@@ -16,8 +16,8 @@ fn expressions_are_valid_and_match_as_in_re2j() {
                 let mut cases = inputs.iter().zip(expected.chars());
                 expected != "invalid"
                     && cases.all(|(input, matches)| {
-                        let is_possible = alphabet == Alphabet::Unicode || input.is_ascii();
-                        !is_possible || pattern.matches(input) == (matches == '1')
+                        let is_in_alphabet = alphabet == Alphabet::Unicode || input.is_ascii();
+                        !is_in_alphabet || pattern.matches(input) == (matches == '1')
                     })
             });
             if !agrees {

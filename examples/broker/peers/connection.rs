@@ -15,7 +15,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 /// The maximum response size. A fetch response may exceed the request's limit by one batch.
-const MAX_RESPONSE: usize = 256 << 20;
+const MAX_RESPONSE_BYTES: usize = 256 << 20;
 
 /// A connection that sends one request at a time. It connects on first use, and reconnects after an
 /// error, a cancelled call, or a change of address.
@@ -45,13 +45,13 @@ impl PeerConnection {
         &mut self,
         to: (&str, u16),
         versions: RangeInclusive<i16>,
-        limit: Duration,
+        time_limit: Duration,
         build: impl FnOnce(i16) -> R,
     ) -> io::Result<(R::Response, i16)> {
-        let mut session = self.checkout(to, limit).await?;
+        let mut session = self.checkout(to, time_limit).await?;
         let version = session.codec.version::<R>(versions).map_err(wire_error)?;
         let call = session.codec.request(version, build(version));
-        let response = timeout(limit, session.send(call)).await??;
+        let response = timeout(time_limit, session.send(call)).await??;
         self.checkin(session);
         Ok((response, version))
     }
@@ -61,9 +61,9 @@ impl PeerConnection {
         &mut self,
         to: (&str, u16),
         versions: RangeInclusive<i16>,
-        limit: Duration,
+        time_limit: Duration,
     ) -> io::Result<i16> {
-        let session = self.checkout(to, limit).await?;
+        let session = self.checkout(to, time_limit).await?;
         let version = session.codec.version::<R>(versions).map_err(wire_error);
         self.checkin(session);
         version
@@ -74,11 +74,11 @@ impl PeerConnection {
     pub(super) async fn checkout(
         &mut self,
         to: (&str, u16),
-        limit: Duration,
+        time_limit: Duration,
     ) -> io::Result<Session> {
         match self.session.take().filter(|session| session.is_open_to(to)) {
             Some(session) => Ok(session),
-            None => timeout(limit, Session::open(to, &self.client_id)).await?,
+            None => timeout(time_limit, Session::open(to, &self.client_id)).await?,
         }
     }
 
@@ -123,7 +123,7 @@ impl Session {
     pub(super) async fn exchange(&mut self, request: &[u8]) -> io::Result<Bytes> {
         let length = i32::try_from(request.len()).map_err(io::Error::other)?.to_be_bytes();
         self.stream.write_all_buf(&mut Buf::chain(&length[..], request)).await?;
-        let response = frame::read(&mut self.stream, MAX_RESPONSE).await?;
+        let response = frame::read(&mut self.stream, MAX_RESPONSE_BYTES).await?;
         response.ok_or_else(|| {
             io::Error::new(io::ErrorKind::UnexpectedEof, "the connection was closed")
         })

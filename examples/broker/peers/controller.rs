@@ -55,11 +55,11 @@ pub(crate) struct Controller {
     pub(crate) quorum: watch::Sender<QuorumState>,
     /// The API versions of the controller that responded last.
     versions: Mutex<Option<ControllerConnection>>,
-    lifecycle: Channel,
-    isr: Channel,
+    lifecycle_channel: Channel,
+    isr_channel: Channel,
     /// The channel for `AllocateProducerIds` and `AssignReplicasToDirs`.
-    allocation: Channel,
-    admin: Channel,
+    allocation_channel: Channel,
+    admin_channel: Channel,
 }
 
 impl Controller {
@@ -68,36 +68,43 @@ impl Controller {
         Self {
             quorum: watch::Sender::default(),
             versions: Mutex::default(),
-            lifecycle: channel(),
-            isr: channel(),
-            allocation: channel(),
-            admin: channel(),
+            lifecycle_channel: channel(),
+            isr_channel: channel(),
+            allocation_channel: channel(),
+            admin_channel: channel(),
         }
     }
 
     /// The versions of an API that both this broker forwards and the controller supports.
     pub(crate) fn forwarded_versions(&self, api_key: i16) -> Option<RangeInclusive<i16>> {
-        let ours = forwarded_versions(api_key)?;
+        let broker_versions = forwarded_versions(api_key)?;
         match &*lock(&self.versions) {
-            Some(versions) => versions.common_versions(api_key, ours),
-            None => Some(ours),
+            Some(versions) => versions.common_versions(api_key, broker_versions),
+            None => Some(broker_versions),
         }
     }
 
     pub(crate) async fn register(
         &self,
         registration: &Registration,
-        limit: Duration,
+        time_limit: Duration,
     ) -> Result<i64, ErrorCode> {
-        self.call(&self.lifecycle, limit, |codec| codec.register(registration), |it| it).await
+        self.call(
+            &self.lifecycle_channel,
+            time_limit,
+            |codec| codec.register(registration),
+            |it| it,
+        )
+        .await
     }
 
     pub(crate) async fn heartbeat(
         &self,
         heartbeat: &Heartbeat,
-        limit: Duration,
+        time_limit: Duration,
     ) -> Result<HeartbeatResponse, ErrorCode> {
-        self.call(&self.lifecycle, limit, |codec| codec.heartbeat(heartbeat), |it| it).await
+        self.call(&self.lifecycle_channel, time_limit, |codec| codec.heartbeat(heartbeat), |it| it)
+            .await
     }
 
     pub(crate) async fn alter_partition(
@@ -111,7 +118,7 @@ impl Controller {
         let check = |response: AlterPartitionResponse| {
             check_active_controller([response.error_code]).map(|()| response)
         };
-        self.call(&self.isr, CALL_TIMEOUT, encode, check).await
+        self.call(&self.isr_channel, CALL_TIMEOUT, encode, check).await
     }
 
     /// Sends `AssignReplicasToDirs`, and returns the assignments that failed.
@@ -123,7 +130,7 @@ impl Controller {
         let encode = |codec: &mut ControllerConnection| {
             codec.assign_replicas_to_dirs(id, epoch, assignments)
         };
-        self.call(&self.allocation, CALL_TIMEOUT, encode, |it| it).await
+        self.call(&self.allocation_channel, CALL_TIMEOUT, encode, |it| it).await
     }
 
     pub(crate) async fn allocate_producer_ids(
@@ -131,7 +138,7 @@ impl Controller {
         (id, epoch): (i32, i64),
     ) -> Result<ProducerIdBlock, ErrorCode> {
         let encode = |codec: &mut ControllerConnection| codec.allocate_producer_ids(id, epoch);
-        self.call(&self.allocation, CALL_TIMEOUT, encode, |it| it).await
+        self.call(&self.allocation_channel, CALL_TIMEOUT, encode, |it| it).await
     }
 
     /// Sends `CreateTopics` on the broker's own behalf, without an `Envelope`.
@@ -143,7 +150,8 @@ impl Controller {
             check_active_controller(response.topics.iter().map(|topic| topic.error_code))
                 .map(|()| response)
         };
-        self.call(&self.admin, CALL_TIMEOUT, |codec| codec.create_topics(request), check).await
+        self.call(&self.admin_channel, CALL_TIMEOUT, |codec| codec.create_topics(request), check)
+            .await
     }
 
     /// Forwards a client's request, and returns the response with its header.
@@ -161,14 +169,14 @@ impl Controller {
             Forwarded::Failed(error) => Err(error),
             _ => Err(ErrorCode::UnsupportedVersion),
         };
-        self.call(&self.admin, CALL_TIMEOUT, encode, check).await
+        self.call(&self.admin_channel, CALL_TIMEOUT, encode, check).await
     }
 
-    /// Retries a request until the active controller has responded, for at most `limit`.
+    /// Retries a request until the active controller has responded, for at most `time_limit`.
     async fn call<T, U>(
         &self,
         channel: &Channel,
-        limit: Duration,
+        time_limit: Duration,
         encode: impl Fn(&mut ControllerConnection) -> Result<Call<T>, WireError>,
         check: impl Fn(T) -> Result<U, ErrorCode>,
     ) -> Result<U, ErrorCode> {
@@ -193,7 +201,7 @@ impl Controller {
                 sleep(RECONNECT_BACKOFF).await;
             }
         };
-        timeout(limit, attempts).await.unwrap_or(Err(ErrorCode::RequestTimedOut))
+        timeout(time_limit, attempts).await.unwrap_or(Err(ErrorCode::RequestTimedOut))
     }
 
     async fn send<T>(
@@ -210,11 +218,11 @@ impl Controller {
         Ok(response)
     }
 
-    async fn leader_other_than(&self, known: Option<&Node>) -> Node {
+    async fn leader_other_than(&self, known_leader: Option<&Node>) -> Node {
         let mut quorum = self.quorum.subscribe();
         loop {
             let leader = quorum.borrow_and_update().leader.clone();
-            if let Some(leader) = leader.filter(|leader| Some(leader) != known) {
+            if let Some(leader) = leader.filter(|leader| Some(leader) != known_leader) {
                 return leader;
             }
             let _sender_is_in_self = quorum.changed().await;

@@ -29,8 +29,9 @@ impl QuorumConnection {
         request: &Request,
         config: &ReplicaConfig,
     ) -> io::Result<Response> {
-        let limit = Duration::from_millis(config.request_timeout_ms.into());
-        let mut session = self.connection.checkout((to.host.as_str(), to.port), limit).await?;
+        let request_timeout = Duration::from_millis(config.request_timeout_ms.into());
+        let mut session =
+            self.connection.checkout((to.host.as_str(), to.port), request_timeout).await?;
         if session.codec.version::<BrokerRegistrationRequest>(0..=i16::MAX).is_err() {
             return Err(io::Error::other("this is not the listener of a controller"));
         }
@@ -39,7 +40,7 @@ impl QuorumConnection {
         let (sent, bytes) =
             encode_request(request, &sender, &session.raft_versions, self.correlation_id)
                 .map_err(wire_error)?;
-        let response = timeout(limit, session.exchange(&bytes)).await??;
+        let response = timeout(request_timeout, session.exchange(&bytes)).await??;
         let response = decode_answer(sent, response, &config.listener).map_err(wire_error)?;
         self.connection.checkin(session);
         Ok(response)

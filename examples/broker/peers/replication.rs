@@ -31,11 +31,11 @@ use tokio::task::JoinSet;
 use tracing::warn;
 
 /// Kafka's `replica.socket.timeout.ms`.
-const TIMEOUT: Duration = Duration::from_secs(30);
+const SOCKET_TIMEOUT: Duration = Duration::from_secs(30);
 /// The versions with leader epochs, up to the latest that `kafka-protocol` encodes.
 const LIST_OFFSETS_VERSIONS: RangeInclusive<i16> = 4..=10;
 
-static UNREACHABLE: RateLimitedWarning = RateLimitedWarning::new();
+static UNREACHABLE_WARNING: RateLimitedWarning = RateLimitedWarning::new();
 
 /// Sends the requests of the broker's replicas.
 #[derive(Debug)]
@@ -53,7 +53,7 @@ struct LeaderTasks {
 }
 
 /// A connection to a leader.
-struct Leader {
+struct LeaderConnection {
     replicas: Arc<Replicas>,
     cache: Arc<MetadataCache>,
     id: i32,
@@ -113,7 +113,7 @@ impl LeaderTasks {
         id: i32,
         tasks: &mut JoinSet<()>,
     ) -> Self {
-        let leader = || Leader {
+        let leader = || LeaderConnection {
             replicas: Arc::clone(replicas),
             cache: Arc::clone(cache),
             id,
@@ -126,7 +126,7 @@ impl LeaderTasks {
     }
 }
 
-impl Leader {
+impl LeaderConnection {
     /// The leader's address, which may have changed since the last request.
     fn address(&self) -> io::Result<(String, u16)> {
         let (topics, listener) = (self.cache.topics(), &self.cache.node.listener);
@@ -136,12 +136,12 @@ impl Leader {
     }
 
     async fn fetch(mut self, can_fetch: Arc<Notify>) {
-        let mut finished = None;
+        let mut previous_fetch = None;
         loop {
-            if finished.is_none() {
+            if previous_fetch.is_none() {
                 can_fetch.notified().await;
             }
-            finished = self.fetch_once(finished).await;
+            previous_fetch = self.fetch_once(previous_fetch).await;
         }
     }
 
@@ -158,7 +158,9 @@ impl Leader {
         })?;
         let response = match connected {
             Ok((host, port, _)) => {
-                self.connection.call((&host, port), version..=version, TIMEOUT, |_| request).await
+                self.connection
+                    .call((&host, port), version..=version, SOCKET_TIMEOUT, |_| request)
+                    .await
             }
             Err(error) => Err(error),
         };
@@ -168,7 +170,8 @@ impl Leader {
                 Some(fetch)
             }
             Err(error) => {
-                UNREACHABLE.warn(format_args!("cannot fetch from broker {}: {error}", self.id));
+                UNREACHABLE_WARNING
+                    .warn(format_args!("cannot fetch from broker {}: {error}", self.id));
                 self.replicas.update(|replication, now| replication.fail_fetch(fetch, now));
                 None
             }
@@ -178,8 +181,11 @@ impl Leader {
     /// Connects, and returns the host, the port, and the negotiated `Fetch` version.
     async fn connect(&mut self) -> io::Result<(String, u16, i16)> {
         let (host, port) = self.address()?;
-        let version =
-            self.connection.version::<FetchRequest>((&host, port), REPLICA_FETCH_VERSIONS, TIMEOUT);
+        let version = self.connection.version::<FetchRequest>(
+            (&host, port),
+            REPLICA_FETCH_VERSIONS,
+            SOCKET_TIMEOUT,
+        );
         let version = version.await?;
         Ok((host, port, version))
     }
@@ -219,7 +225,8 @@ impl Leader {
     ) -> io::Result<Result<i64, ErrorCode>> {
         let (host, port) = self.address()?;
         let build = |_| list_offsets_request(request);
-        let sent = self.connection.call((&host, port), LIST_OFFSETS_VERSIONS, TIMEOUT, build).await;
+        let sent =
+            self.connection.call((&host, port), LIST_OFFSETS_VERSIONS, SOCKET_TIMEOUT, build).await;
         sent.map(|(response, _)| list_offsets_result(&response))
     }
 }

@@ -23,11 +23,11 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::sleep;
 
 /// Kafka's `request.timeout.ms`.
-const TIMEOUT: Duration = Duration::from_secs(30);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often a request in flight checks whether its broker has been fenced.
-const FENCE_CHECK: Duration = Duration::from_millis(500);
+const FENCE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-static UNREACHABLE: RateLimitedWarning = RateLimitedWarning::new();
+static UNREACHABLE_WARNING: RateLimitedWarning = RateLimitedWarning::new();
 
 /// The result of a transaction's marker in one partition.
 pub(crate) type MarkerResult = (MarkId, TopicPartition, MarkOutcome);
@@ -59,13 +59,13 @@ struct Channel<S> {
 #[derive(Debug, Default)]
 struct Queue<B> {
     batch: Mutex<Option<B>>,
-    filled: Notify,
+    batch_ready: Notify,
 }
 
 impl<B: Default> Queue<B> {
     fn push(&self, push: impl FnOnce(&mut B)) {
         push(lock(&self.batch).get_or_insert_default());
-        self.filled.notify_one();
+        self.batch_ready.notify_one();
     }
 
     async fn take(&self) -> B {
@@ -74,7 +74,7 @@ impl<B: Default> Queue<B> {
             if let Some(batch) = batch {
                 return batch;
             }
-            self.filled.notified().await;
+            self.batch_ready.notified().await;
         }
     }
 }
@@ -103,12 +103,12 @@ impl<S: MarkerSource> TransactionChannels<S> {
     pub(crate) fn send_markers(
         &self,
         leader_id: i32,
-        source: &S,
+        coordinator: &S,
         markers: Vec<(MarkId, TransactionMarker, TopicPartition)>,
     ) {
         self.channel(leader_id).markers.push(|batch| {
             for (mark, marker, partition) in markers {
-                batch.push(source.clone(), mark, marker, partition);
+                batch.push(coordinator.clone(), mark, marker, partition);
             }
         });
     }
@@ -142,10 +142,10 @@ impl<S: MarkerSource> Channel<S> {
         loop {
             let batch = self.markers.take().await;
             let response = self.call(&mut connection, 1..=2, batch.request()).await;
-            for (source, mark, outcomes) in batch.outcomes(response.as_ref()) {
+            for (coordinator, mark, outcomes) in batch.outcomes(response.as_ref()) {
                 let results = outcomes
                     .map(|(topic, index, it)| (mark, TopicPartition::new(topic, index), it));
-                source.report(results.collect());
+                coordinator.report(results.collect());
             }
         }
     }
@@ -180,17 +180,17 @@ impl<S: MarkerSource> Channel<S> {
         let (host, port) = address()?;
         let fenced = async {
             while address().is_some() {
-                sleep(FENCE_CHECK).await;
+                sleep(FENCE_CHECK_INTERVAL).await;
             }
         };
         let result = tokio::select! {
-            result = connection.call((&host, port), versions, TIMEOUT, |_| request) => result,
+            result = connection.call((&host, port), versions, REQUEST_TIMEOUT, |_| request) => result,
             () = fenced => return None,
         };
-        let failed = |error: &_| {
-            UNREACHABLE
+        let warn_unreachable = |error: &_| {
+            UNREACHABLE_WARNING
                 .warn(format_args!("broker {node_id} gets no requests for transactions: {error}"));
         };
-        result.inspect_err(failed).ok().map(|(response, _)| response)
+        result.inspect_err(warn_unreachable).ok().map(|(response, _)| response)
     }
 }

@@ -13,14 +13,14 @@ const CHECKSUM: Field<4> = Field(17);
 pub(crate) const ATTRIBUTES: Field<2> = Field(21);
 pub(crate) const BASE_TIMESTAMP: Field<8> = Field(27);
 pub(crate) const MAX_TIMESTAMP: Field<8> = Field(35);
-pub(crate) const COUNT: Field<4> = Field(57);
-/// Where the records begin.
-pub(crate) const RECORDS: usize = 61;
+pub(crate) const RECORD_COUNT: Field<4> = Field(57);
+/// The size of the batch header, after which the records begin.
+pub(crate) const HEADER_BYTES: usize = 61;
 
 /// The attribute bits of the compression type.
-pub(crate) const COMPRESSION: i16 = 0b111;
+pub(crate) const COMPRESSION_MASK: i16 = 0b111;
 /// The bit of the attributes for `LogAppendTime`.
-pub(crate) const APPEND_TIME: i16 = 1 << 3;
+pub(crate) const LOG_APPEND_TIME_FLAG: i16 = 1 << 3;
 
 impl<const N: usize> Field<N> {
     /// Returns the field's bytes, or zeros if the batch is too short.

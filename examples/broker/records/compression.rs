@@ -14,13 +14,13 @@ use std::error::Error;
 use std::io::{self, BufRead, Read, Write};
 
 /// The maximum decompressed size of a batch's records, which bounds the CPU time per batch.
-const MAX_TOTAL: u64 = 1 << 31;
+const MAX_DECOMPRESSED_BYTES: u64 = 1 << 31;
 /// How many bytes a decoder produces at a time, where the format leaves a choice.
-const CHUNK: usize = 32 << 10;
+const CHUNK_BYTES: usize = 32 << 10;
 
 /// The header of snappy-java's stream format: magic bytes, version, and minimum compatible version.
-const XERIAL: &[u8; 16] = b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01";
-const XERIAL_MAGIC: &[u8] = XERIAL.split_at(8).0;
+const XERIAL_HEADER: &[u8; 16] = b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01";
+const XERIAL_MAGIC: &[u8] = XERIAL_HEADER.split_at(8).0;
 
 const LZ4_MAGIC: &[u8] = b"\x04\x22\x4d\x18";
 /// Bits of the FLG byte of an LZ4 frame.
@@ -30,42 +30,42 @@ const LZ4_CONTENT_SIZE: u8 = 1 << 3;
 const LZ4_CONTENT_CHECKSUM: u8 = 1 << 2;
 
 /// The magic number of skippable zstd frames. Its lowest four bits may have any value.
-const ZSTD_SKIPPABLE: u32 = 0x184d_2a50;
+const ZSTD_SKIPPABLE_MAGIC: u32 = 0x184d_2a50;
 /// Bits of the descriptor of a zstd frame. Any of the top three bits implies a content size field.
 const ZSTD_CONTENT_SIZE: u8 = 0b1110_0000;
 const ZSTD_SINGLE_SEGMENT: u8 = 1 << 5;
 const ZSTD_RESERVED: u8 = 1 << 3;
-const ZSTD_MAX_BLOCK: usize = 128 << 10;
+const ZSTD_MAX_BLOCK_BYTES: usize = 128 << 10;
 
 /// Appends the next bytes of a stream, possibly none. Returns `false` at the end of the stream.
-pub(crate) trait Fill: FnMut(&mut Vec<u8>) -> io::Result<bool> {}
-impl<F: FnMut(&mut Vec<u8>) -> io::Result<bool>> Fill for F {}
+pub(crate) trait FillChunk: FnMut(&mut Vec<u8>) -> io::Result<bool> {}
+impl<F: FnMut(&mut Vec<u8>) -> io::Result<bool>> FillChunk for F {}
 
 /// A stream that is produced chunk by chunk.
-pub(crate) struct Chunks<F> {
+pub(crate) struct ChunkReader<F> {
     fill: F,
     chunk: Vec<u8>,
     consumed: usize,
-    total: u64,
+    total_bytes: u64,
     has_ended: bool,
 }
 
-pub(crate) type Decoder<'a> = Chunks<Box<dyn Fill + 'a>>;
+pub(crate) type Decoder<'a> = ChunkReader<Box<dyn FillChunk + 'a>>;
 
-impl<F: Fill> Chunks<F> {
+impl<F: FillChunk> ChunkReader<F> {
     const fn new(fill: F) -> Self {
-        Self { fill, chunk: Vec::new(), consumed: 0, total: 0, has_ended: false }
+        Self { fill, chunk: Vec::new(), consumed: 0, total_bytes: 0, has_ended: false }
     }
 }
 
-impl<F: Fill> BufRead for Chunks<F> {
+impl<F: FillChunk> BufRead for ChunkReader<F> {
     fn fill_buf(&mut self) -> io::Result<&[u8]> {
         while self.consumed == self.chunk.len() && !self.has_ended {
             self.chunk.clear();
             self.consumed = 0;
             self.has_ended = !(self.fill)(&mut self.chunk)?;
-            self.total += self.chunk.len() as u64;
-            if self.total > MAX_TOTAL {
+            self.total_bytes += self.chunk.len() as u64;
+            if self.total_bytes > MAX_DECOMPRESSED_BYTES {
                 return Err(invalid("the records decompress to more than 2 GiB"));
             }
         }
@@ -77,7 +77,7 @@ impl<F: Fill> BufRead for Chunks<F> {
     }
 }
 
-impl<F: Fill> Read for Chunks<F> {
+impl<F: FillChunk> Read for ChunkReader<F> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let bytes = self.fill_buf()?.read(buffer)?;
         self.consume(bytes);
@@ -99,7 +99,7 @@ pub(crate) fn too_large(what: &str, limit: usize) -> io::Error {
 /// Creates a decoder whose zstd window or snappy block is at most `limit` bytes. An LZ4 block has
 /// at most 4 MiB.
 pub(crate) fn decompress(input: &[u8], compression: Compression, limit: usize) -> Decoder<'_> {
-    Chunks::new(match compression {
+    ChunkReader::new(match compression {
         Compression::Gzip => Box::new(gzip(input)),
         Compression::Snappy => Box::new(snappy(input, limit)),
         Compression::Lz4 => match lz4_blocks(input) {
@@ -112,10 +112,10 @@ pub(crate) fn decompress(input: &[u8], compression: Compression, limit: usize) -
 }
 
 /// Decodes concatenated gzip members while a valid header follows. Trailing bytes are ignored.
-fn gzip(input: &[u8]) -> impl Fill {
+fn gzip(input: &[u8]) -> impl FillChunk {
     let mut member = GzDecoder::new(input);
     move |out: &mut Vec<u8>| {
-        if (&mut member).take(CHUNK as u64).read_to_end(out)? > 0 {
+        if (&mut member).take(CHUNK_BYTES as u64).read_to_end(out)? > 0 {
             return Ok(true);
         }
         member = GzDecoder::new(*member.get_ref());
@@ -124,7 +124,7 @@ fn gzip(input: &[u8]) -> impl Fill {
 }
 
 /// Decodes one raw block, or concatenated xerial streams with up to three trailing bytes.
-fn snappy(mut input: &[u8], limit: usize) -> impl Fill {
+fn snappy(mut input: &[u8], limit: usize) -> impl FillChunk {
     let is_xerial = input.starts_with(XERIAL_MAGIC);
     move |out: &mut Vec<u8>| {
         let block = if !is_xerial {
@@ -174,17 +174,17 @@ fn lz4_blocks(input: &[u8]) -> Result<&[u8], &'static str> {
     }
 }
 
-fn lz4(blocks: &[u8]) -> impl Fill {
+fn lz4(blocks: &[u8]) -> impl FillChunk {
     let mut decoder = lz4_flex::frame::FrameDecoder::new(blocks);
     move |out: &mut Vec<u8>| {
-        let bytes = (&mut decoder).take(CHUNK as u64).read_to_end(out)?;
+        let bytes = (&mut decoder).take(CHUNK_BYTES as u64).read_to_end(out)?;
         // A block may be empty.
         Ok(bytes > 0 || !decoder.get_ref().is_empty())
     }
 }
 
 /// Decodes concatenated frames up to the end of the input.
-fn zstd(mut input: &[u8], limit: usize) -> impl Fill {
+fn zstd(mut input: &[u8], limit: usize) -> impl FillChunk {
     let mut current: Option<ZstdFrame> = None;
     move |out: &mut Vec<u8>| {
         match &mut current {
@@ -204,14 +204,14 @@ struct ZstdFrame {
     decoder: FrameDecoder,
     window: u64,
     has_content_size: bool,
-    returned: u64,
+    decompressed_bytes: u64,
 }
 
 impl ZstdFrame {
     /// Reads the header of a frame, or all of a skippable one.
     fn begin(input: &mut &[u8]) -> io::Result<Option<Self>> {
         let mut rest = *input;
-        if u32::from_le_bytes(take(&mut rest)?) & !0xf == ZSTD_SKIPPABLE {
+        if u32::from_le_bytes(take(&mut rest)?) & !0xf == ZSTD_SKIPPABLE_MAGIC {
             let size = u32::from_le_bytes(take(&mut rest)?) as usize;
             *input = rest.get(size..).ok_or_else(|| invalid("a skippable frame is truncated"))?;
             return Ok(None);
@@ -229,7 +229,7 @@ impl ZstdFrame {
             0 => u64::from(8 + (window & 7)) << (7 + (window >> 3)),
             _ => decoder.content_size(),
         };
-        Ok(Some(Self { decoder, window, has_content_size, returned: 0 }))
+        Ok(Some(Self { decoder, window, has_content_size, decompressed_bytes: 0 }))
     }
 
     /// Appends the next bytes. Returns `false`, after checking the frame, if there are none.
@@ -238,14 +238,16 @@ impl ZstdFrame {
         while decoder.can_collect() == 0 && !decoder.is_finished() {
             // Streaming encoders declare a large window whatever the content size, so the limit
             // applies to the part of the window that may be in use.
-            if self.window > limit as u64 && decoder.blocks_decoded() >= limit / ZSTD_MAX_BLOCK {
+            if self.window > limit as u64
+                && decoder.blocks_decoded() >= limit / ZSTD_MAX_BLOCK_BYTES
+            {
                 return Err(too_large("the window of a zstd frame", limit));
             }
             let step = BlockDecodingStrategy::UptoBlocks(1);
             decoder.decode_blocks(&mut *input, step).map_err(invalid)?;
         }
-        let bytes = decoder.take(CHUNK as u64).read_to_end(out)?;
-        self.returned += bytes as u64;
+        let bytes = decoder.take(CHUNK_BYTES as u64).read_to_end(out)?;
+        self.decompressed_bytes += bytes as u64;
         if bytes > 0 {
             return Ok(true);
         }
@@ -253,7 +255,7 @@ impl ZstdFrame {
         if checksum.is_some() && checksum != decoder.get_calculated_checksum() {
             return Err(invalid("a zstd frame has a wrong content checksum"));
         }
-        if self.has_content_size && decoder.content_size() != self.returned {
+        if self.has_content_size && decoder.content_size() != self.decompressed_bytes {
             return Err(invalid("a zstd frame has a wrong content size"));
         }
         Ok(false)
@@ -267,20 +269,21 @@ fn take<const N: usize>(input: &mut &[u8]) -> io::Result<[u8; N]> {
     Ok(*taken)
 }
 
-/// Compresses what `fill` produces, and appends it to `head`. Fails once the output exceeds `max`
-/// bytes.
+/// Compresses what `fill` produces, and appends it to `batch_header`. Fails once the output
+/// exceeds `max_bytes`.
 pub(crate) fn compress(
-    head: Vec<u8>,
+    batch_header: Vec<u8>,
     compression: Compression,
-    max: usize,
-    mut fill: impl Fill,
+    max_bytes: usize,
+    mut fill: impl FillChunk,
 ) -> io::Result<Vec<u8>> {
-    let (output, mut failure) = (RefCell::new(head), None);
+    let (output, mut failure) = (RefCell::new(batch_header), None);
     // The zstd encoder panics on I/O errors, so the source stores its error and reports the end of
     // the stream.
-    let mut source = Chunks::new(|out: &mut Vec<u8>| {
-        let fits = output.borrow().len() <= max;
-        let filled = if fits { fill(out) } else { Err(too_large("the rewritten batch", max)) };
+    let mut source = ChunkReader::new(|out: &mut Vec<u8>| {
+        let fits = output.borrow().len() <= max_bytes;
+        let filled =
+            if fits { fill(out) } else { Err(too_large("the rewritten batch", max_bytes)) };
         Ok(filled.map_err(|error| failure = Some(error)).unwrap_or(false))
     });
     let mut sink = Sink(&output);
@@ -293,8 +296,8 @@ pub(crate) fn compress(
         }
         Compression::Snappy => {
             let (mut encoder, mut block) = (snap::raw::Encoder::new(), Vec::new());
-            sink.write_all(XERIAL)?;
-            while (&mut source).take(CHUNK as u64).read_to_end(&mut block)? > 0 {
+            sink.write_all(XERIAL_HEADER)?;
+            while (&mut source).take(CHUNK_BYTES as u64).read_to_end(&mut block)? > 0 {
                 let compressed = encoder.compress_vec(&block)?;
                 sink.write_all(&u32::try_from(compressed.len()).map_err(invalid)?.to_be_bytes())?;
                 sink.write_all(&compressed)?;
@@ -329,7 +332,7 @@ impl Write for Sink<'_> {
 }
 
 /// The id of a compression type in a batch's attributes.
-pub(crate) const fn bits(compression: Compression) -> i16 {
+pub(crate) const fn attribute_bits(compression: Compression) -> i16 {
     match compression {
         Compression::Gzip => 1,
         Compression::Snappy => 2,

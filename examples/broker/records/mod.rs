@@ -26,23 +26,28 @@ impl RecordCodec for Codec {
     fn scan(
         &mut self,
         batch: &RecordBatch<'_>,
-        each: &mut dyn FnMut(RecordSummary) -> Result<(), LogError>,
+        on_record: &mut dyn FnMut(RecordSummary) -> Result<(), LogError>,
     ) -> Result<(), LogError> {
         let mut records = Records::of(batch, self.0);
         while let Some(record) = records.next_summary().map_err(|error| codec_error(&error))? {
-            each(record)?;
+            on_record(record)?;
         }
         Ok(())
     }
 
     fn encode(&mut self, batch: &RecordBatch<'_>, to: Compression) -> Result<Vec<u8>, LogError> {
-        let (base, mut index) = (batch.header().base_timestamp.as_millis(), 0);
+        let (base_timestamp, mut index) = (batch.header().base_timestamp.as_millis(), 0);
         let bytes = rewrite(batch, to, self.0, |record, out| {
-            put(out, record, record.timestamp.as_millis().wrapping_sub(base), index);
+            put_record(
+                out,
+                record,
+                record.timestamp.as_millis().wrapping_sub(base_timestamp),
+                index,
+            );
             index += 1;
         });
         let mut bytes = bytes.map_err(|error| codec_error(&error))?;
-        bytes.drain(..batch_fields::RECORDS);
+        bytes.drain(..batch_fields::HEADER_BYTES);
         Ok(bytes)
     }
 }
@@ -57,46 +62,52 @@ fn codec_error(error: &io::Error) -> LogError {
 
 /// A reader of records. It must not be used after an error.
 pub(crate) enum Records<'a> {
-    Plain(Result<producer::Records<'a>, RecordBatchError>),
-    Compressed(Box<Stream<'a>>),
+    Uncompressed(Result<producer::Records<'a>, RecordBatchError>),
+    Compressed(Box<CompressedRecords<'a>>),
 }
 
-pub(crate) struct Stream<'a> {
+pub(crate) struct CompressedRecords<'a> {
     header: BatchHeader,
-    source: Decoder<'a>,
-    left: i32,
+    decoder: Decoder<'a>,
+    remaining_records: i32,
     limit: usize,
     /// The current record, wrapped in an uncompressed batch so that `RecordBatch` can parse it.
-    current: Vec<u8>,
+    current_record: Vec<u8>,
 }
 
 impl<'a> Records<'a> {
     pub(crate) fn of(batch: &RecordBatch<'a>, limit: usize) -> Self {
         let header = *batch.header();
         if header.compression == Compression::None {
-            return Self::Plain(batch.records());
+            return Self::Uncompressed(batch.records());
         }
-        let (head, compressed) = batch.bytes().split_at(batch_fields::RECORDS);
-        let mut current = head.to_vec();
+        let (header_bytes, compressed) = batch.bytes().split_at(batch_fields::HEADER_BYTES);
+        let mut current_record = header_bytes.to_vec();
         // Take the timestamp type from `header`, not from the bytes: the validator ignores a
         // `LogAppendTime` flag that a producer has set.
         let is_append_time = header.timestamp_type == TimestampType::LogAppendTime;
-        let flag = if is_append_time { batch_fields::APPEND_TIME } else { 0 };
+        let flag = if is_append_time { batch_fields::LOG_APPEND_TIME_FLAG } else { 0 };
         batch_fields::set_attributes(
-            &mut current,
-            batch_fields::COMPRESSION | batch_fields::APPEND_TIME,
+            &mut current_record,
+            batch_fields::COMPRESSION_MASK | batch_fields::LOG_APPEND_TIME_FLAG,
             flag,
         );
-        batch_fields::COUNT.set(&mut current, 1_i32.to_be_bytes());
-        let source = compression::decompress(compressed, header.compression, limit);
-        Self::Compressed(Box::new(Stream { header, source, left: header.count, limit, current }))
+        batch_fields::RECORD_COUNT.set(&mut current_record, 1_i32.to_be_bytes());
+        let decoder = compression::decompress(compressed, header.compression, limit);
+        Self::Compressed(Box::new(CompressedRecords {
+            header,
+            decoder,
+            remaining_records: header.count,
+            limit,
+            current_record,
+        }))
     }
 
     /// Reads the next record.
     pub(crate) fn next(&mut self) -> io::Result<Option<Record<'_>>> {
         match self {
-            Self::Plain(Ok(records)) => records.next().transpose().map_err(invalid),
-            Self::Plain(Err(error)) => Err(invalid(*error)),
+            Self::Uncompressed(Ok(records)) => records.next().transpose().map_err(invalid),
+            Self::Uncompressed(Err(error)) => Err(invalid(*error)),
             Self::Compressed(stream) => stream.next(),
         }
     }
@@ -110,14 +121,14 @@ impl<'a> Records<'a> {
     }
 }
 
-impl Stream<'_> {
+impl CompressedRecords<'_> {
     /// Reads the size of the next record. After the last record the stream must end.
     fn begin_record(&mut self) -> io::Result<Option<u32>> {
-        if self.left > 0 {
-            self.left -= 1;
-            return read_length(&mut self.source)?.ok_or_else(negative_length).map(Some);
+        if self.remaining_records > 0 {
+            self.remaining_records -= 1;
+            return read_length(&mut self.decoder)?.ok_or_else(negative_length).map(Some);
         }
-        match self.source.fill_buf()? {
+        match self.decoder.fill_buf()? {
             [] => Ok(None),
             _ => Err(invalid("bytes follow the last record")),
         }
@@ -128,17 +139,17 @@ impl Stream<'_> {
         if size as usize > self.limit {
             return Err(too_large("a compressed record", self.limit));
         }
-        self.current.truncate(batch_fields::RECORDS);
-        put_signed(&mut self.current, size.into());
-        (&mut self.source).take(size.into()).read_to_end(&mut self.current)?;
-        batch_fields::set_length(&mut self.current);
-        let records = RecordBatch::read(&self.current).and_then(|batch| batch.records());
+        self.current_record.truncate(batch_fields::HEADER_BYTES);
+        put_signed(&mut self.current_record, size.into());
+        (&mut self.decoder).take(size.into()).read_to_end(&mut self.current_record)?;
+        batch_fields::set_length(&mut self.current_record);
+        let records = RecordBatch::read(&self.current_record).and_then(|batch| batch.records());
         records.and_then(|mut records| records.next().transpose()).map_err(invalid)
     }
 
     fn next_summary(&mut self) -> io::Result<Option<RecordSummary>> {
         let Some(size) = self.begin_record()? else { return Ok(None) };
-        let record = &mut (&mut self.source).take(size.into());
+        let record = &mut (&mut self.decoder).take(size.into());
         record.read_exact(&mut [0])?; // The attributes.
         let timestamp_delta = read_signed(record, i64::BITS)?;
         let offset_delta = i32::try_from(read_signed(record, i32::BITS)?).map_err(invalid)?;
@@ -191,16 +202,21 @@ fn negative_length() -> io::Error {
 }
 
 /// Appends a length-prefixed record, with the given timestamp and offset deltas.
-pub(crate) fn put(out: &mut Vec<u8>, record: &Record<'_>, timestamp_delta: i64, offset_delta: i32) {
+pub(crate) fn put_record(
+    out: &mut Vec<u8>,
+    record: &Record<'_>,
+    timestamp_delta: i64,
+    offset_delta: i32,
+) {
     let (attributes, mut rest) = record.bytes.split_at_checked(1).unwrap_or_default();
-    let mut head = attributes.to_vec();
+    let mut prefix = attributes.to_vec();
     for delta in [timestamp_delta, offset_delta.into()] {
         // The record has been read, so both of its deltas are there.
         let _ = read_signed(&mut rest, i64::BITS);
-        put_signed(&mut head, delta);
+        put_signed(&mut prefix, delta);
     }
-    put_signed(out, i64::try_from(head.len() + rest.len()).unwrap_or(i64::MAX));
-    out.extend_from_slice(&head);
+    put_signed(out, i64::try_from(prefix.len() + rest.len()).unwrap_or(i64::MAX));
+    out.extend_from_slice(&prefix);
     out.extend_from_slice(rest);
 }
 
@@ -212,15 +228,15 @@ pub(crate) fn rewrite(
     limit: usize,
     mut write: impl FnMut(&Record<'_>, &mut Vec<u8>),
 ) -> io::Result<Vec<u8>> {
-    let mut head = batch.bytes().split_at(batch_fields::RECORDS).0.to_vec();
+    let mut header_bytes = batch.bytes().split_at(batch_fields::HEADER_BYTES).0.to_vec();
     batch_fields::set_attributes(
-        &mut head,
-        batch_fields::COMPRESSION,
-        compression::bits(compression),
+        &mut header_bytes,
+        batch_fields::COMPRESSION_MASK,
+        compression::attribute_bits(compression),
     );
     let mut records = Records::of(batch, limit);
-    let max = limit.saturating_add(batch.bytes().len());
-    compression::compress(head, compression, max, |out| {
+    let max_bytes = limit.saturating_add(batch.bytes().len());
+    compression::compress(header_bytes, compression, max_bytes, |out| {
         Ok(records.next()?.map(|record| write(&record, out)).is_some())
     })
 }

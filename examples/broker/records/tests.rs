@@ -2,10 +2,10 @@
 //! read.
 
 use crate::args::Args;
-use crate::config::{ConfigOverrides, Defaults, TopicConfig};
+use crate::config::{BrokerDefaults, ConfigOverrides, TopicConfig};
 use crate::memory::Limits;
 use crate::records::batch_fields;
-use crate::records::compression::{bits, compress};
+use crate::records::compression::{attribute_bits, compress};
 use crate::records::varint::put_signed;
 use crate::records::{Codec, Records};
 use allocation_counter::measure;
@@ -24,18 +24,18 @@ const MIB: usize = 1 << 20;
 const CODECS: [Compression; 4] = [Gzip, Snappy, Lz4, Zstd];
 
 /// Encodes a record up to its value. The caller appends `size` bytes and a zero header count.
-fn record_head(offset_delta: i64, size: usize) -> Vec<u8> {
-    let mut head = vec![0, 0];
-    for number in [offset_delta, -1, size.try_into().unwrap()] {
-        put_signed(&mut head, number);
+fn record_prefix(offset_delta: i64, size: usize) -> Vec<u8> {
+    let mut prefix = vec![0, 0];
+    for varint in [offset_delta, -1, size.try_into().unwrap()] {
+        put_signed(&mut prefix, varint);
     }
     let mut record = Vec::new();
-    put_signed(&mut record, (head.len() + size + 1).try_into().unwrap());
-    [record, head].concat()
+    put_signed(&mut record, (prefix.len() + size + 1).try_into().unwrap());
+    [record, prefix].concat()
 }
 
 fn record(offset_delta: i64) -> Vec<u8> {
-    [&record_head(offset_delta, 5), &b"value\0"[..]].concat()
+    [&record_prefix(offset_delta, 5), &b"value\0"[..]].concat()
 }
 
 fn two_records() -> Vec<u8> {
@@ -43,8 +43,9 @@ fn two_records() -> Vec<u8> {
 }
 
 fn compressed(compression: Compression, bytes: &[u8]) -> Vec<u8> {
-    let mut left = Some(bytes);
-    let fill = |out: &mut Vec<u8>| Ok(left.take().map(|it| out.extend_from_slice(it)).is_some());
+    let mut remaining = Some(bytes);
+    let fill =
+        |out: &mut Vec<u8>| Ok(remaining.take().map(|it| out.extend_from_slice(it)).is_some());
     compress(Vec::new(), compression, usize::MAX, fill).unwrap()
 }
 
@@ -67,9 +68,13 @@ pub(crate) fn header(batch: &[u8]) -> BatchHeader {
 
 /// A batch with this payload, whose header claims `count` records.
 fn batch(compression: Compression, count: i32, payload: &[u8]) -> Vec<u8> {
-    let mut bytes = [&one_record(NOW, b"")[..batch_fields::RECORDS], payload].concat();
-    batch_fields::set_attributes(&mut bytes, batch_fields::COMPRESSION, bits(compression));
-    batch_fields::COUNT.set(&mut bytes, count.to_be_bytes());
+    let mut bytes = [&one_record(NOW, b"")[..batch_fields::HEADER_BYTES], payload].concat();
+    batch_fields::set_attributes(
+        &mut bytes,
+        batch_fields::COMPRESSION_MASK,
+        attribute_bits(compression),
+    );
+    batch_fields::RECORD_COUNT.set(&mut bytes, count.to_be_bytes());
     // The last offset delta.
     bytes[23..27].copy_from_slice(&(count - 1).to_be_bytes());
     batch_fields::set_length_and_crc(&mut bytes);
@@ -84,7 +89,7 @@ pub(crate) fn validate_and_append(
     let args = Args { memory_bytes: Some(8 * MIB), ..Args::default() };
     let overrides: ConfigOverrides =
         configs.iter().map(|(name, it)| ((*name).into(), (*it).into())).collect();
-    let validator = TopicConfig::new(&Defaults::of(&args), overrides).unwrap().validator;
+    let validator = TopicConfig::new(&BrokerDefaults::of(&args), overrides).unwrap().validator;
     let valid =
         validator.validate_with(batch.as_ref(), 12, NOW, &mut Codec(Limits::of(&args).codec));
     let mut log = PartitionLog::new(TopicPartition::new("orders", 0), ProducerConfig::default());
@@ -110,7 +115,8 @@ fn batches_that_kafkas_consumers_cannot_read_are_rejected() {
     let length = u32::try_from(block.len()).unwrap().to_le_bytes();
     // A single segment with one raw block, and with a content size that is one too large.
     let size = u8::try_from(records.len()).unwrap();
-    let sized = [&zstd[..4], &[0x20, size + 1, size << 3 | 1, 0, 0], &records].concat();
+    let wrong_content_size =
+        [&zstd[..4], &[0x20, size + 1, size << 3 | 1, 0, 0], &records].concat();
     let mut old_snappy = compressed(Snappy, &records);
     old_snappy[11] = 0;
     let mut cases = vec![
@@ -118,7 +124,7 @@ fn batches_that_kafkas_consumers_cannot_read_are_rejected() {
         ("no end mark", Lz4, frame[..frame.len() - 4].to_vec()),
         ("a legacy frame", Lz4, [&b"\x02\x21\x4c\x18"[..], &length, &block].concat()),
         ("a wrong content checksum", Zstd, flip_last(zstd.clone())),
-        ("a wrong content size", Zstd, sized),
+        ("a wrong content size", Zstd, wrong_content_size),
         ("trailing bytes", Zstd, [&zstd, &b"12345678"[..]].concat()),
         ("a wrong trailer", Gzip, flip_last(gzip.clone())),
         ("half a second member", Gzip, [&gzip, &gzip[..12]].concat()),
@@ -164,8 +170,9 @@ fn batches_that_kafka_accepts_are_stored_unchanged() {
         let sent = batch(codec, 2, &payload);
         let stored = validate_and_append(&[], &sent);
         assert_eq!(stored, Ok(sent.clone()), "{codec:?}: {what}");
-        let plain = validate_and_append(&[("compression.type", "uncompressed")], sent).unwrap();
-        assert_eq!(plain[batch_fields::RECORDS..], records, "{codec:?}: {what}");
+        let uncompressed =
+            validate_and_append(&[("compression.type", "uncompressed")], sent).unwrap();
+        assert_eq!(uncompressed[batch_fields::HEADER_BYTES..], records, "{codec:?}: {what}");
     }
 }
 
@@ -181,7 +188,11 @@ fn non_consecutive_offset_deltas_are_reassigned() {
 #[test]
 fn the_log_append_time_flag_is_cleared_on_a_create_time_topic() {
     let mut sent = batch(Compression::None, 2, &two_records());
-    batch_fields::set_attributes(&mut sent, batch_fields::APPEND_TIME, batch_fields::APPEND_TIME);
+    batch_fields::set_attributes(
+        &mut sent,
+        batch_fields::LOG_APPEND_TIME_FLAG,
+        batch_fields::LOG_APPEND_TIME_FLAG,
+    );
     batch_fields::set_length_and_crc(&mut sent);
     assert_eq!(
         header(&validate_and_append(&[], &sent).unwrap()).timestamp_type,
@@ -192,7 +203,7 @@ fn the_log_append_time_flag_is_cleared_on_a_create_time_topic() {
 }
 
 /// A zstd batch of records whose values are zeros, with a window of `1 << window_log` bytes.
-fn zeros(window_log: u8, count: i32, size: usize) -> Vec<u8> {
+fn zstd_batch_of_zeros(window_log: u8, count: i32, size: usize) -> Vec<u8> {
     let mut frame = vec![0x28, 0xb5, 0x2f, 0xfd, 0, (window_log - 10) << 3];
     let mut block = |kind: usize, size: usize, content: &[u8]| {
         frame.extend(&(size << 3 | kind).to_le_bytes()[..3]);
@@ -200,8 +211,8 @@ fn zeros(window_log: u8, count: i32, size: usize) -> Vec<u8> {
     };
     // Raw blocks and RLE blocks, and an empty last block.
     for offset_delta in 0..count {
-        let head = record_head(offset_delta.into(), size);
-        block(0, head.len(), &head);
+        let prefix = record_prefix(offset_delta.into(), size);
+        block(0, prefix.len(), &prefix);
         (0..=size).step_by(128 << 10).for_each(|at| block(2, (size + 1 - at).min(128 << 10), &[0]));
     }
     block(1, 0, &[]);
@@ -211,33 +222,33 @@ fn zeros(window_log: u8, count: i32, size: usize) -> Vec<u8> {
 #[test]
 fn a_batch_is_decompressed_as_a_stream() {
     for (count, size) in [(65, MIB), (1, 70 * MIB)] {
-        let sent = zeros(21, count, size);
-        let used = measure(|| assert!(validate_and_append(&[], &sent).is_ok()));
-        assert!(used.bytes_max < 4 * MIB as u64, "{} bytes", used.bytes_max);
+        let sent = zstd_batch_of_zeros(21, count, size);
+        let allocations = measure(|| assert!(validate_and_append(&[], &sent).is_ok()));
+        assert!(allocations.bytes_max < 4 * MIB as u64, "{} bytes", allocations.bytes_max);
     }
 }
 
 #[test]
 fn batches_over_the_memory_limit_are_rejected() {
     assert!(
-        validate_and_append(&[], zeros(27, 2, MIB)).is_ok(),
+        validate_and_append(&[], zstd_batch_of_zeros(27, 2, MIB)).is_ok(),
         "a window that is declared and not used"
     );
     let block = snap::raw::Encoder::new().compress_vec(&vec![0; 5 * MIB]).unwrap();
     let recompressing = [("compression.type", "uncompressed"), ("max.message.bytes", "2000000000")];
     for (configs, sent) in [
-        (&[][..], zeros(27, 200, MIB)),
+        (&[][..], zstd_batch_of_zeros(27, 200, MIB)),
         (&[], batch(Snappy, 1, &block)),
-        (&recompressing, zeros(20, 200, 100_000)),
-        (&recompressing, zeros(20, 1, 70 * MIB)),
+        (&recompressing, zstd_batch_of_zeros(20, 200, 100_000)),
+        (&recompressing, zstd_batch_of_zeros(20, 1, 70 * MIB)),
     ] {
-        let used = measure(|| {
+        let allocations = measure(|| {
             assert_eq!(
                 validate_and_append(configs, &sent).map(drop),
                 Err(ErrorCode::MessageTooLarge)
             );
         });
-        assert!(used.bytes_max < 15 * MIB as u64, "{} bytes", used.bytes_max);
+        assert!(allocations.bytes_max < 15 * MIB as u64, "{} bytes", allocations.bytes_max);
     }
 }
 
@@ -253,11 +264,11 @@ proptest! {
         for (at, byte) in changes {
             *at.get_mut(&mut records) = byte;
         }
-        let [plain, streamed] = [Compression::None, Snappy].map(|codec| {
+        let [uncompressed, streamed] = [Compression::None, Snappy].map(|codec| {
             let batch = batch(codec, 2, &compressed(codec, &records));
             let mut records = Records::of(&RecordBatch::read(&batch).unwrap(), MIB);
             std::iter::from_fn(|| records.next_summary().transpose()).collect::<Result<Vec<_>, _>>().ok()
         });
-        prop_assert_eq!(plain, streamed);
+        prop_assert_eq!(uncompressed, streamed);
     }
 }

@@ -23,7 +23,7 @@ use tokio::net::TcpStream;
 pub(crate) type Failure = Box<dyn Error + Send + Sync>;
 
 /// The largest response that the broker may send.
-const MAX_RESPONSE: usize = 64 << 20;
+const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
 /// A topic's id and name.
 #[derive(Clone, Debug)]
@@ -89,7 +89,7 @@ impl Client {
 
     /// Waits for the next frame; `None` if the broker disconnects instead.
     pub(crate) async fn receive(&mut self) -> Result<Option<Bytes>, Failure> {
-        match frame::read(&mut self.stream, MAX_RESPONSE).await {
+        match frame::read(&mut self.stream, MAX_RESPONSE_BYTES).await {
             Ok(frame) => Ok(frame),
             Err(error) if error.kind() == std::io::ErrorKind::ConnectionReset => Ok(None),
             Err(error) => Err(error.into()),
@@ -180,7 +180,7 @@ pub(crate) fn batch(timestamps: &[i64], size: usize) -> Result<Bytes, Failure> {
 
 /// Like `batch`, with a producer id, epoch and sequence number.
 pub(crate) fn batch_of(
-    writer: BatchProducer,
+    producer: BatchProducer,
     timestamps: &[i64],
     size: usize,
 ) -> Result<Bytes, Failure> {
@@ -188,17 +188,17 @@ pub(crate) fn batch_of(
     let records: Vec<_> = (0..)
         .zip(timestamps)
         .map(|(offset, timestamp)| Record {
-            transactional: writer.transactional,
+            transactional: producer.transactional,
             control: false,
             partition_leader_epoch: NO_PARTITION_LEADER_EPOCH,
-            producer_id: writer.id,
-            producer_epoch: writer.epoch,
+            producer_id: producer.id,
+            producer_epoch: producer.epoch,
             delete_horizon: false,
             timestamp_type: TimestampType::Creation,
             offset,
             // The encoder puts records into one batch only if their sequence numbers increase with
             // their offsets.
-            sequence: writer.sequence + i32::try_from(offset).unwrap_or(0),
+            sequence: producer.sequence + i32::try_from(offset).unwrap_or(0),
             timestamp: *timestamp,
             key: None,
             value: Some(value.clone()),

@@ -41,9 +41,9 @@ pub(crate) struct FetchedPartition {
     pub(crate) high_watermark: i64,
     pub(crate) last_stable_offset: i64,
     /// Producers and first offsets of aborted transactions.
-    pub(crate) aborted: Option<Vec<(i64, i64)>>,
+    pub(crate) aborted_transactions: Option<Vec<(i64, i64)>>,
     /// Bytes of records.
-    pub(crate) size: usize,
+    pub(crate) record_bytes: usize,
 }
 
 impl Fetcher {
@@ -127,9 +127,9 @@ fn flatten_response(response: &FetchResponse) -> Fetched {
             error: partition.error_code,
             high_watermark: partition.high_watermark,
             last_stable_offset: partition.last_stable_offset,
-            aborted: { partition.aborted_transactions.as_ref() }
+            aborted_transactions: { partition.aborted_transactions.as_ref() }
                 .map(|all| all.iter().map(|it| (*it.producer_id, it.first_offset)).collect()),
-            size: partition.records.as_ref().map_or(0, bytes::Bytes::len),
+            record_bytes: partition.records.as_ref().map_or(0, bytes::Bytes::len),
         })
     });
     Fetched {
@@ -147,8 +147,8 @@ impl Fetched {
 
     /// The indexes of the partitions for which the response has records.
     pub(crate) fn with_records(&self) -> Vec<i32> {
-        let filled = self.partitions.iter().filter(|partition| partition.size > 0);
-        filled.map(|partition| partition.index).collect()
+        let non_empty = self.partitions.iter().filter(|partition| partition.record_bytes > 0);
+        non_empty.map(|partition| partition.index).collect()
     }
 
     /// The partitions in the response, and their errors.

@@ -17,8 +17,8 @@ pub(crate) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
     let ok = joined.generation_id == 1 && joined.leader == first.id && joined.members.len() == 1;
     checks.that(ok, "the first member is the group leader");
     checks.equal(first.heartbeat().await?, 0, "a heartbeat before SyncGroup succeeds");
-    let alone = first.id.clone();
-    let synced = first.sync(&[(&alone, "everything")]).await?;
+    let leader_id = first.id.clone();
+    let synced = first.sync(&[(&leader_id, "everything")]).await?;
     checks.equal(&*synced.assignment, b"everything", "the leader receives its own assignment");
 
     let mut second = Member::connect(test_broker.address, "shared").await?;
@@ -49,12 +49,12 @@ async fn second_member_joins(
         (2, 2),
         "a second member starts a new generation, and the first rejoins after a heartbeat",
     );
-    let leads = joined.members.is_empty() && rejoined.members.len() == 2;
-    checks.that(leads, "only the leader receives the members");
+    let only_leader_has_members = joined.members.is_empty() && rejoined.members.len() == 2;
+    checks.that(only_leader_has_members, "only the leader receives the members");
     let (one, other) = (first.id.clone(), second.id.clone());
     let assigned = [(&one, "half"), (&other, "rest")];
-    let (waited, synced) = tokio::join!(second.sync(&[]), first.sync(&assigned));
-    let assigned = (waited?.assignment, synced?.assignment);
+    let (follower_synced, synced) = tokio::join!(second.sync(&[]), first.sync(&assigned));
+    let assigned = (follower_synced?.assignment, synced?.assignment);
     checks.that(
         assigned.0 == "rest" && assigned.1 == "half",
         "each member receives its assignment from the leader",
@@ -122,19 +122,19 @@ async fn leader_leaves(
 
 /// A static member rejoins without its member id, and keeps its generation and assignment.
 async fn static_members(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Failure> {
-    let mut before = Member::connect(test_broker.address, "static").await?;
-    before.instance = Some("one");
-    before.join().await?;
-    let id = before.id.clone();
-    before.sync(&[(&id, "everything")]).await?;
-    let mut after = Member::connect(test_broker.address, "static").await?;
-    after.instance = Some("one");
-    let joined = after.join().await?;
-    let ok = joined.generation_id == before.generation && joined.skip_assignment;
+    let mut old_member = Member::connect(test_broker.address, "static").await?;
+    old_member.group_instance_id = Some("one");
+    old_member.join().await?;
+    let id = old_member.id.clone();
+    old_member.sync(&[(&id, "everything")]).await?;
+    let mut new_member = Member::connect(test_broker.address, "static").await?;
+    new_member.group_instance_id = Some("one");
+    let joined = new_member.join().await?;
+    let ok = joined.generation_id == old_member.generation && joined.skip_assignment;
     checks.that(ok, "a static member rejoins without a new generation");
-    let synced = after.sync(&[]).await?;
+    let synced = new_member.sync(&[]).await?;
     checks.equal(&*synced.assignment, b"everything", "the static member keeps its assignment");
-    checks.equal(before.heartbeat().await?, 82, "its old member id gets FENCED_INSTANCE_ID");
-    checks.equal(after.leave().await?, 0, "the static member leaves");
+    checks.equal(old_member.heartbeat().await?, 82, "its old member id gets FENCED_INSTANCE_ID");
+    checks.equal(new_member.leave().await?, 0, "the static member leaves");
     Ok(())
 }

@@ -19,7 +19,7 @@ pub(crate) const TIMEOUT_MS: i32 = 300_000;
 pub(crate) struct Member {
     pub(crate) client: Client,
     pub(crate) group: &'static str,
-    pub(crate) instance: Option<&'static str>,
+    pub(crate) group_instance_id: Option<&'static str>,
     pub(crate) id: StrBytes,
     pub(crate) generation: i32,
 }
@@ -27,7 +27,7 @@ pub(crate) struct Member {
 impl Member {
     pub(crate) async fn connect(address: SocketAddr, group: &'static str) -> Result<Self, Failure> {
         let client = Client::connect(address).await?;
-        Ok(Self { client, group, instance: None, id: StrBytes::default(), generation: -1 })
+        Ok(Self { client, group, group_instance_id: None, id: StrBytes::default(), generation: -1 })
     }
 
     fn group_id(&self) -> StrBytes {
@@ -35,7 +35,7 @@ impl Member {
     }
 
     fn instance_id(&self) -> Option<StrBytes> {
-        self.instance.map(StrBytes::from_static_str)
+        self.group_instance_id.map(StrBytes::from_static_str)
     }
 
     pub(crate) fn request(&self) -> JoinGroupRequest {
@@ -104,7 +104,7 @@ impl Member {
             .with_group_id(self.group_id().into())
             .with_members(vec![identity]);
         let response = self.client.call(5, &request).await?;
-        let left = response.members.first().map(|member| member.error_code);
-        Ok(left.unwrap_or(response.error_code))
+        let member_error = response.members.first().map(|member| member.error_code);
+        Ok(member_error.unwrap_or(response.error_code))
     }
 }

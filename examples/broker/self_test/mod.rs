@@ -22,8 +22,8 @@ use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 
 /// A `Fetch` version that uses topic ids, and the last version that uses topic names.
-pub(crate) const BY_ID: i16 = 18;
-pub(crate) const BY_NAME: i16 = 12;
+pub(crate) const FETCH_VERSION_BY_ID: i16 = 18;
+pub(crate) const FETCH_VERSION_BY_NAME: i16 = 12;
 
 /// A broker under test.
 #[derive(Clone, Debug)]
@@ -96,7 +96,7 @@ pub(crate) async fn run() -> Result<bool, Failure> {
     checks.record_outcome("producing idempotently", outcome);
     let outcome = transactions::check(&mut checks, &test_broker).await;
     checks.record_outcome("transactions", outcome);
-    for version in [BY_NAME, BY_ID] {
+    for version in [FETCH_VERSION_BY_NAME, FETCH_VERSION_BY_ID] {
         let outcome = sessions::check(&mut checks, &test_broker, version).await;
         checks.record_outcome("fetching in sessions", outcome);
     }

@@ -9,7 +9,7 @@ use kafka_protocol::messages::{ApiVersionsRequest, InitProducerIdRequest};
 use kafka_protocol::protocol::StrBytes;
 
 /// The record count of each batch.
-const RECORDS: i32 = 3;
+const RECORDS_PER_BATCH: i32 = 3;
 
 const OUT_OF_ORDER_SEQUENCE_NUMBER: i16 = 45;
 const INVALID_PRODUCER_EPOCH: i16 = 47;
@@ -26,8 +26,9 @@ pub(crate) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
 
 /// Builds the producer's batch with the given index. Each batch has three records.
 pub(crate) fn nth_batch(id: i64, epoch: i16, index: i32) -> Result<Bytes, Failure> {
-    let writer = BatchProducer { id, epoch, sequence: index * RECORDS, transactional: false };
-    batch_of(writer, &[1, 2, 3], 10)
+    let producer =
+        BatchProducer { id, epoch, sequence: index * RECORDS_PER_BATCH, transactional: false };
+    batch_of(producer, &[1, 2, 3], 10)
 }
 
 pub(crate) async fn new_producer(client: &mut Client) -> Result<i64, Failure> {
@@ -51,7 +52,7 @@ async fn in_flight(
     }
     for index in 1..6 {
         let reply = client.produce(topic, 0, nth_batch(id, 0, index)?).await?;
-        let offset = i64::from(index * RECORDS);
+        let offset = i64::from(index * RECORDS_PER_BATCH);
         checks.equal(reply, (0, offset), "a duplicate batch gets its original offset");
     }
     for (what, index) in [
@@ -92,8 +93,9 @@ async fn sequence_wraparound(
     topic: &TestTopic,
 ) -> Result<(), Failure> {
     let id = new_producer(client).await?;
-    let of = |sequence| BatchProducer { id, epoch: 0, sequence, transactional: false };
-    let (before, after) = (batch_of(of(i32::MAX), &[1], 10)?, batch_of(of(0), &[1, 2], 10)?);
+    let producer_at = |sequence| BatchProducer { id, epoch: 0, sequence, transactional: false };
+    let (before, after) =
+        (batch_of(producer_at(i32::MAX), &[1], 10)?, batch_of(producer_at(0), &[1, 2], 10)?);
     for (records, expected) in [(&before, 24), (&after, 25), (&before, 24), (&after, 25)] {
         let reply = client.produce(topic, 0, records.clone()).await?;
         checks.equal(reply, (0, expected), "sequences wrap from 2147483647 to 0");
@@ -119,8 +121,8 @@ async fn dropped_responses(checks: &mut Checks) -> Result<(), Failure> {
         client.send(&encode(12, 1, &request)?).await?;
         checks.that(client.receive().await?.is_none(), "a response is dropped with its connection");
     }
-    let program = test_broker.broker.stats.client("dropped-client", "dropped-client");
-    let counted = (program.responses_dropped.value(), program.duplicates.value());
+    let client_stats = test_broker.broker.stats.client("dropped-client", "dropped-client");
+    let counted = (client_stats.responses_dropped.value(), client_stats.duplicates.value());
     checks.equal(counted, (3, 2), "a batch that is sent three times is appended once");
     checks.equal(
         test_broker.broker.stats.records_appended.value(),

@@ -2,7 +2,7 @@
 
 use super::client::{Client, Failure, TestTopic, batch, produce};
 use super::fetcher::Fetcher;
-use super::{BY_ID, Checks, TestBroker};
+use super::{Checks, FETCH_VERSION_BY_ID, TestBroker};
 use bytes::{Bytes, BytesMut};
 use kafka_coordination::TopicId;
 use kafka_protocol::messages::ListOffsetsRequest;
@@ -64,17 +64,17 @@ async fn invalid_batches(
     client: &mut Client,
     topic: &TestTopic,
 ) -> Result<(), Failure> {
-    let good = batch(&[1, 2], 10)?;
-    let twice = Bytes::from([&*good, &*good].concat());
+    let valid_batch = batch(&[1, 2], 10)?;
+    let two_batches = Bytes::from([&*valid_batch, &*valid_batch].concat());
     let with_byte = |at: usize, to: u8| {
-        let mut bytes = BytesMut::from(&*good);
+        let mut bytes = BytesMut::from(&*valid_batch);
         if let Some(byte) = bytes.get_mut(at) {
             *byte = to;
         }
         bytes.freeze()
     };
     let with_valid_crc = |at: usize, to: &[u8]| {
-        let mut bytes = good.to_vec();
+        let mut bytes = valid_batch.to_vec();
         if let Some(field) = bytes.get_mut(at..at + to.len()) {
             field.copy_from_slice(to);
         }
@@ -84,16 +84,16 @@ async fn invalid_batches(
         }
         Bytes::from(bytes)
     };
-    let longer = (i32::try_from(good.len())?).to_be_bytes();
+    let excessive_length = (i32::try_from(valid_batch.len())?).to_be_bytes();
     for (what, records, expected) in [
-        ("a wrong checksum", with_byte(20, good.get(20).map_or(0, |byte| byte ^ 1)), 2),
-        ("a changed byte", with_byte(good.len() - 1, 0xee), 2),
-        ("a truncated batch", good.slice(..good.len() - 1), 2),
-        ("a truncated header", good.slice(..60), 2),
-        ("a length beyond the end", with_valid_crc(8, &longer), 2),
+        ("a wrong checksum", with_byte(20, valid_batch.get(20).map_or(0, |byte| byte ^ 1)), 2),
+        ("a changed byte", with_byte(valid_batch.len() - 1, 0xee), 2),
+        ("a truncated batch", valid_batch.slice(..valid_batch.len() - 1), 2),
+        ("a truncated header", valid_batch.slice(..60), 2),
+        ("a length beyond the end", with_valid_crc(8, &excessive_length), 2),
         ("an old format", with_byte(16, 1), 87),
         ("no batch", Bytes::new(), 87),
-        ("two batches", twice, 87),
+        ("two batches", two_batches, 87),
         ("a wrong record count", with_valid_crc(57, &3_i32.to_be_bytes()), 87),
         ("a huge record count", with_valid_crc(57, &i32::MAX.to_be_bytes()), 87),
         ("a control batch", with_valid_crc(21, &[0, 0x20]), 87),
@@ -103,9 +103,9 @@ async fn invalid_batches(
         let (error, _) = client.produce(topic, 1, records).await?;
         checks.equal(error, expected, format_args!("{what} is rejected"));
     }
-    let (error, _) = client.produce(topic, 3, good.clone()).await?;
+    let (error, _) = client.produce(topic, 3, valid_batch.clone()).await?;
     checks.equal(error, 3, "an unknown partition gets UNKNOWN_TOPIC_OR_PARTITION");
-    let mut by_id = produce(topic, 0, good);
+    let mut by_id = produce(topic, 0, valid_batch);
     for data in &mut by_id.topic_data {
         data.name = StrBytes::default().into();
         data.topic_id = TopicId::from_u128(99).into();
@@ -135,11 +135,11 @@ async fn offsets(
     ] {
         let partition =
             ListOffsetsPartition::default().with_timestamp(timestamp).with_current_leader_epoch(-1);
-        let wanted = ListOffsetsTopic::default()
+        let requested = ListOffsetsTopic::default()
             .with_name(topic.name.clone().into())
             .with_partitions(vec![partition]);
         let request =
-            ListOffsetsRequest::default().with_replica_id((-1).into()).with_topics(vec![wanted]);
+            ListOffsetsRequest::default().with_replica_id((-1).into()).with_topics(vec![requested]);
         // Version 7 is the first that may ask for the largest timestamp.
         for version in if timestamp == -3 { 7 } else { 1 }..=10 {
             let response = client.call(version, &request).await?;
@@ -164,14 +164,14 @@ async fn versions(
             && (reply.session_id != 0) == (version >= 7);
         checks.that(ok, format_args!("Fetch {version} returns records"));
     }
-    let mut fetcher = Fetcher::connect(test_broker.address, BY_ID).await?;
+    let mut fetcher = Fetcher::connect(test_broker.address, FETCH_VERSION_BY_ID).await?;
     let reply = fetcher.fetch(&[(topic, 0, 6), (topic, 1, 7), (topic, 2, -1)]).await?;
     checks.equal(
         reply.errors(),
         vec![(0, 0), (1, 1), (2, 1)],
         "invalid offsets get OFFSET_OUT_OF_RANGE",
     );
-    let mut fetcher = Fetcher::connect(test_broker.address, BY_ID).await?;
+    let mut fetcher = Fetcher::connect(test_broker.address, FETCH_VERSION_BY_ID).await?;
     fetcher.replica_id = 2;
     let follower = fetcher.fetch(&[(topic, 0, 0)]).await?;
     checks.equal(follower.errors(), vec![(0, 6)], "an unknown replica gets NOT_LEADER_OR_FOLLOWER");
@@ -186,21 +186,21 @@ async fn limits(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Fai
         client.produce(&topic, partition, records.clone()).await?;
     }
     let size = records.len();
-    let mut fetcher = Fetcher::connect(test_broker.address, BY_ID).await?;
+    let mut fetcher = Fetcher::connect(test_broker.address, FETCH_VERSION_BY_ID).await?;
     fetcher.max_bytes = 1;
     let reply = fetcher.fetch(&[(&topic, 0, 0), (&topic, 1, 0), (&topic, 2, 0)]).await?;
     checks.equal(reply.with_records(), vec![0], "only the first batch may exceed max_bytes");
-    let first = reply.partitions.first().map(|partition| partition.size);
+    let first = reply.partitions.first().map(|partition| partition.record_bytes);
     checks.equal(first, Some(size), "the first batch is not truncated");
     let mut served = Vec::new();
     for _ in 0..3 {
         served.extend(fetcher.fetch(&[]).await?.with_records());
     }
     checks.equal(served, vec![0, 1, 2], "a small max_bytes serves partitions round-robin");
-    let mut fetcher = Fetcher::connect(test_broker.address, BY_ID).await?;
+    let mut fetcher = Fetcher::connect(test_broker.address, FETCH_VERSION_BY_ID).await?;
     fetcher.partition_max_bytes = i32::try_from(size)? + 1;
     let reply = fetcher.fetch(&[(&topic, 0, 0), (&topic, 1, 0)]).await?;
-    let sizes: Vec<_> = reply.partitions.iter().map(|partition| partition.size).collect();
+    let sizes: Vec<_> = reply.partitions.iter().map(|partition| partition.record_bytes).collect();
     checks.equal(sizes, vec![size, size], "partition_max_bytes is enforced");
     Ok(())
 }

@@ -2,14 +2,14 @@
 
 use super::client::{Client, Failure, TestTopic, batch};
 use super::fetcher::Fetcher;
-use super::{BY_ID, BY_NAME, Checks, TestBroker};
+use super::{Checks, FETCH_VERSION_BY_ID, FETCH_VERSION_BY_NAME, TestBroker};
 use kafka_coordination::fetch::FetchMetadata;
 use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
 
 /// The `max_wait_ms` of a fetch that should expire, and of a fetch that should complete early.
-const SHORT: Duration = Duration::from_millis(200);
-const LONG: Duration = Duration::from_secs(20);
+const SHORT_WAIT: Duration = Duration::from_millis(200);
+const LONG_WAIT: Duration = Duration::from_secs(20);
 
 const NO_PARTITIONS: [i32; 0] = [];
 
@@ -91,9 +91,9 @@ async fn lifecycle(
         format_args!("{label}: a partition that is added again is reported once"),
     );
 
-    let mut wrong = fetcher.metadata;
-    wrong.epoch += 5;
-    let response = fetcher.fetch_with_metadata(wrong, &[], &[]).await?;
+    let mut wrong_epoch = fetcher.metadata;
+    wrong_epoch.epoch += 5;
+    let response = fetcher.fetch_with_metadata(wrong_epoch, &[], &[]).await?;
     checks.equal(
         (response.error, response.session_id),
         (71, 0),
@@ -101,7 +101,7 @@ async fn lifecycle(
     );
     let response = fetcher.fetch(&[]).await?;
     checks.equal(response.error, 0, format_args!("{label}: the session survives a wrong epoch"));
-    let other = if version >= 13 { BY_NAME } else { BY_ID };
+    let other = if version >= 13 { FETCH_VERSION_BY_NAME } else { FETCH_VERSION_BY_ID };
     fetcher.version = other;
     let response = fetcher.fetch_with_metadata(fetcher.metadata, &[], &[]).await?;
     fetcher.version = version;
@@ -121,52 +121,54 @@ async fn delayed_fetches(
     topic: &TestTopic,
     label: &str,
 ) -> Result<(), Failure> {
-    fetcher.max_wait_ms = i32::try_from(SHORT.as_millis())?;
+    fetcher.max_wait_ms = i32::try_from(SHORT_WAIT.as_millis())?;
     let started = Instant::now();
     let response = fetcher.fetch(&[]).await?;
-    let ok = started.elapsed() >= SHORT && response.error == 0 && response.partitions.is_empty();
+    let ok =
+        started.elapsed() >= SHORT_WAIT && response.error == 0 && response.partitions.is_empty();
     checks.that(ok, format_args!("{label}: an idle fetch waits for max_wait_ms"));
 
-    fetcher.max_wait_ms = i32::try_from(LONG.as_millis())?;
+    fetcher.max_wait_ms = i32::try_from(LONG_WAIT.as_millis())?;
     let started = Instant::now();
     let records = batch(&[1], 1)?;
     let (response, produced) = tokio::join!(fetcher.fetch(&[]), async {
-        sleep(SHORT).await;
+        sleep(SHORT_WAIT).await;
         client.produce(topic, 1, records.clone()).await
     });
     produced?;
-    let ok = started.elapsed() < LONG / 2 && response?.with_records() == [1];
+    let ok = started.elapsed() < LONG_WAIT / 2 && response?.with_records() == [1];
     checks.that(ok, format_args!("{label}: an append completes a delayed incremental fetch"));
 
     let started = Instant::now();
     let mut other = Fetcher::connect(fetcher.client.address()?, fetcher.version).await?;
     other.max_wait_ms = fetcher.max_wait_ms;
-    let wanted = [(topic, 1, 1)];
-    let (response, produced) = tokio::join!(other.fetch(&wanted), async {
-        sleep(SHORT).await;
+    let positions = [(topic, 1, 1)];
+    let (response, produced) = tokio::join!(other.fetch(&positions), async {
+        sleep(SHORT_WAIT).await;
         client.produce(topic, 1, records.clone()).await
     });
     produced?;
-    let ok = started.elapsed() < LONG / 2 && response?.with_records() == [1];
+    let ok = started.elapsed() < LONG_WAIT / 2 && response?.with_records() == [1];
     checks.that(ok, format_args!("{label}: an append completes a delayed full fetch"));
 
     // The client disconnects after the broker has accepted its fetch. The session continues at the
     // next epoch.
     let next = fetcher.metadata.next_incremental();
-    let left = timeout(SHORT, fetcher.fetch(&[(topic, 1, 2)])).await.is_err();
+    let timed_out = timeout(SHORT_WAIT, fetcher.fetch(&[(topic, 1, 2)])).await.is_err();
     drop(fetcher);
     other.max_wait_ms = 0;
     let response = other.fetch_with_metadata(next, &[], &[]).await?;
     checks.that(
-        left && response.error == 0,
+        timed_out && response.error == 0,
         format_args!("{label}: a session survives a disconnect during a delayed fetch"),
     );
     let mut waiting = Fetcher::connect(other.client.address()?, other.version).await?;
-    let opened = waiting.fetch(&[(topic, 1, 2)]).await?.session_id;
+    let opened_session_id = waiting.fetch(&[(topic, 1, 2)]).await?.session_id;
     waiting.max_wait_ms = i32::MAX;
-    let (response, closed) = tokio::join!(timeout(LONG / 2, waiting.fetch(&[])), async {
-        sleep(SHORT).await;
-        let close = FetchMetadata { session_id: opened, epoch: FetchMetadata::FINAL_EPOCH };
+    let (response, closed) = tokio::join!(timeout(LONG_WAIT / 2, waiting.fetch(&[])), async {
+        sleep(SHORT_WAIT).await;
+        let close =
+            FetchMetadata { session_id: opened_session_id, epoch: FetchMetadata::FINAL_EPOCH };
         other.fetch_with_metadata(close, &[], &[]).await
     });
     closed?;
@@ -185,33 +187,37 @@ async fn metadata(
 ) -> Result<(), Failure> {
     let label = &topic.name;
     let mut fetcher = Fetcher::connect(test_broker.address, version).await?;
-    let wanted = [(topic, 0, 0)];
-    let unknown = i32::MAX - 12_345;
-    for (session_id, epoch, error, opens) in [
+    let positions = [(topic, 0, 0)];
+    let unknown_session_id = i32::MAX - 12_345;
+    for (session_id, epoch, error, opens_session) in [
         (0, 1, 70, false),
         (0, -2, 70, false),
         (0, -1, 0, false),
         (-1, -1, 0, false),
         (-1, 0, 0, true),
-        (unknown, 5, 70, false),
-        (unknown, -1, 0, false),
-        (unknown, 0, 0, true),
+        (unknown_session_id, 5, 70, false),
+        (unknown_session_id, -1, 0, false),
+        (unknown_session_id, 0, 0, true),
     ] {
-        let response =
-            fetcher.fetch_with_metadata(FetchMetadata { session_id, epoch }, &wanted, &[]).await?;
+        let response = fetcher
+            .fetch_with_metadata(FetchMetadata { session_id, epoch }, &positions, &[])
+            .await?;
         let response = (response.error, response.session_id > 0, response.with_records().len());
-        let expected = (error, opens, usize::from(error == 0));
-        let session =
-            if session_id == unknown { "unknown".to_owned() } else { session_id.to_string() };
+        let expected = (error, opens_session, usize::from(error == 0));
+        let session = if session_id == unknown_session_id {
+            "unknown".to_owned()
+        } else {
+            session_id.to_string()
+        };
         checks.equal(
             response,
             expected,
             format_args!("{label}: session id {session}, epoch {epoch}"),
         );
     }
-    let first = fetcher.fetch(&wanted).await?.session_id;
+    let first = fetcher.fetch(&positions).await?.session_id;
     let replaced = FetchMetadata { session_id: first, epoch: 0 };
-    let second = fetcher.fetch_with_metadata(replaced, &wanted, &[]).await?.session_id;
+    let second = fetcher.fetch_with_metadata(replaced, &positions, &[]).await?.session_id;
     checks.that(second > 0 && second != first, format_args!("{label}: epoch 0 replaces a session"));
     let response =
         fetcher.fetch_with_metadata(FetchMetadata::new_incremental(first), &[], &[]).await?;

@@ -13,7 +13,7 @@ use std::net::SocketAddr;
 #[derive(Debug)]
 pub(crate) struct TransactionalProducer {
     pub(crate) client: Client,
-    name: TransactionalId,
+    transactional_id: TransactionalId,
     pub(crate) id: i64,
     pub(crate) epoch: i16,
     /// The sequence of the next record.
@@ -53,7 +53,7 @@ impl TransactionalProducer {
                     let (id, epoch) = (*response.producer_id, response.producer_epoch);
                     return Ok(Self {
                         client,
-                        name,
+                        transactional_id: name,
                         id,
                         epoch,
                         sequence: 0,
@@ -82,7 +82,7 @@ impl TransactionalProducer {
 
     /// Switches to another transactional id.
     pub(crate) fn rename(&mut self, name: &'static str) {
-        self.name = TransactionalId(StrBytes::from_static_str(name));
+        self.transactional_id = TransactionalId(StrBytes::from_static_str(name));
     }
 
     /// Sends `AddPartitionsToTxn`, and returns the partition's error code.
@@ -91,7 +91,7 @@ impl TransactionalProducer {
             .with_name(topic.name.clone().into())
             .with_partitions(vec![partition]);
         let request = AddPartitionsToTxnRequest::default()
-            .with_v3_and_below_transactional_id(self.name.clone())
+            .with_v3_and_below_transactional_id(self.transactional_id.clone())
             .with_v3_and_below_producer_id(self.id.into())
             .with_v3_and_below_producer_epoch(self.epoch)
             .with_v3_and_below_topics(vec![topic]);
@@ -109,10 +109,10 @@ impl TransactionalProducer {
         partition: i32,
     ) -> Result<(i16, i64), Failure> {
         let &mut Self { id, epoch, sequence, .. } = self;
-        let writer = BatchProducer { id, epoch, sequence, transactional: true };
-        let records = batch_of(writer, &[1, 2], 10)?;
+        let producer = BatchProducer { id, epoch, sequence, transactional: true };
+        let records = batch_of(producer, &[1, 2], 10)?;
         let request = super::client::produce(topic, partition, records)
-            .with_transactional_id(Some(self.name.clone()));
+            .with_transactional_id(Some(self.transactional_id.clone()));
         let version = if self.is_transaction_v2 { 12 } else { 11 };
         let response = self.client.call(version, &request).await?;
         let mut partitions = response.responses.iter().flat_map(|topic| &topic.partition_responses);
@@ -153,7 +153,7 @@ impl TransactionalProducer {
         let group = StrBytes::from_static_str(group);
         if !self.is_transaction_v2 {
             let request = AddOffsetsToTxnRequest::default()
-                .with_transactional_id(self.name.clone())
+                .with_transactional_id(self.transactional_id.clone())
                 .with_producer_id(self.id.into())
                 .with_producer_epoch(self.epoch)
                 .with_group_id(group.clone().into());
@@ -167,7 +167,7 @@ impl TransactionalProducer {
             .with_name(topic.name.clone().into())
             .with_partitions(vec![partition]);
         let request = TxnOffsetCommitRequest::default()
-            .with_transactional_id(self.name.clone())
+            .with_transactional_id(self.transactional_id.clone())
             .with_group_id(group.into())
             .with_producer_id(self.id.into())
             .with_producer_epoch(self.epoch)
@@ -181,7 +181,7 @@ impl TransactionalProducer {
     /// Sends `EndTxn`, and returns the error code. A version 2 client adopts the new id and epoch.
     pub(crate) async fn end(&mut self, committed: bool) -> Result<i16, Failure> {
         let request = EndTxnRequest::default()
-            .with_transactional_id(self.name.clone())
+            .with_transactional_id(self.transactional_id.clone())
             .with_producer_id(self.id.into())
             .with_producer_epoch(self.epoch)
             .with_committed(committed);

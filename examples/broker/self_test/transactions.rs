@@ -3,7 +3,7 @@
 use super::client::{BatchProducer, Client, Failure, TestTopic, batch_of};
 use super::fetcher::{Fetched, Fetcher};
 use super::transactional::TransactionalProducer;
-use super::{BY_ID, Checks, TestBroker};
+use super::{Checks, FETCH_VERSION_BY_ID, TestBroker};
 use kafka_protocol::messages::ListOffsetsRequest;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use std::time::Duration;
@@ -37,17 +37,21 @@ pub(crate) async fn fetch_committed(
     test_broker: &TestBroker,
     topic: &TestTopic,
 ) -> Result<Fetched, Failure> {
-    let mut fetcher = Fetcher::connect(test_broker.address, BY_ID).await?;
+    let mut fetcher = Fetcher::connect(test_broker.address, FETCH_VERSION_BY_ID).await?;
     fetcher.isolation_level = 1;
     fetcher.fetch(&[(topic, 0, 0)]).await
 }
 
 /// The last stable offset, whether there were records, and the aborted transactions.
-type Visible = (i64, bool, Option<Vec<(i64, i64)>>);
+type CommittedView = (i64, bool, Option<Vec<(i64, i64)>>);
 
-pub(crate) fn visible(fetched: &Fetched) -> Option<Visible> {
+pub(crate) fn committed_view(fetched: &Fetched) -> Option<CommittedView> {
     let partition = fetched.partitions.first()?;
-    Some((partition.last_stable_offset, partition.size > 0, partition.aborted.clone()))
+    Some((
+        partition.last_stable_offset,
+        partition.record_bytes > 0,
+        partition.aborted_transactions.clone(),
+    ))
 }
 
 async fn commit_and_abort(
@@ -66,7 +70,7 @@ async fn commit_and_abort(
     let reply = producer.produce(topic, 0).await?;
     checks.equal(reply.0, 120, "a partition outside the transaction rejects a batch");
     checks.equal(producer.write(topic, 0).await?, (0, 0), "an added partition accepts a batch");
-    let found = visible(&fetch_committed(test_broker, topic).await?);
+    let found = committed_view(&fetch_committed(test_broker, topic).await?);
     checks.equal(found, Some((0, false, Some(vec![]))), "read_committed hides an open transaction");
     checks.equal(
         latest_offset(test_broker, topic, 1).await?,
@@ -81,7 +85,7 @@ async fn commit_and_abort(
     checks.equal(producer.end(true).await?, 0, "the transaction is committed");
     checks.equal(producer.end(true).await?, 0, "a retried commit succeeds");
     checks.equal(producer.end(false).await?, INVALID_TXN_STATE, "an abort after the commit fails");
-    let found = visible(&fetch_committed(test_broker, topic).await?);
+    let found = committed_view(&fetch_committed(test_broker, topic).await?);
     checks.equal(
         found,
         Some((3, true, Some(vec![]))),
@@ -90,14 +94,14 @@ async fn commit_and_abort(
 
     producer.write(topic, 0).await?;
     checks.equal(producer.end(false).await?, 0, "the next transaction is aborted");
-    let found = visible(&fetch_committed(test_broker, topic).await?);
+    let found = committed_view(&fetch_committed(test_broker, topic).await?);
     checks.equal(
         found,
         Some((6, true, Some(vec![(id, 3)]))),
         "a read_committed fetch lists the aborted transaction",
     );
-    let mut fetcher = Fetcher::connect(test_broker.address, BY_ID).await?;
-    let found = visible(&fetcher.fetch(&[(topic, 0, 0)]).await?);
+    let mut fetcher = Fetcher::connect(test_broker.address, FETCH_VERSION_BY_ID).await?;
+    let found = committed_view(&fetcher.fetch(&[(topic, 0, 0)]).await?);
     checks.equal(
         found,
         Some((6, true, None)),
@@ -119,11 +123,12 @@ async fn commit_and_abort(
     );
     producer.write(topic, 1).await?;
     producer.end(true).await?;
-    let mut fetcher = Fetcher::connect(test_broker.address, BY_ID).await?;
+    let mut fetcher = Fetcher::connect(test_broker.address, FETCH_VERSION_BY_ID).await?;
     fetcher.isolation_level = 1;
     let found = fetcher.fetch(&[(topic, 0, 0), (topic, 1, 0)]).await?;
-    let stable: Vec<_> = found.partitions.iter().map(|it| it.last_stable_offset).collect();
-    checks.equal(stable, vec![9, 3], "a transaction ends in all its partitions");
+    let last_stable_offsets: Vec<_> =
+        found.partitions.iter().map(|it| it.last_stable_offset).collect();
+    checks.equal(last_stable_offsets, vec![9, 3], "a transaction ends in all its partitions");
     Ok(())
 }
 
@@ -135,13 +140,13 @@ async fn latest_offset(
 ) -> Result<i64, Failure> {
     let partition =
         ListOffsetsPartition::default().with_timestamp(-1).with_current_leader_epoch(-1);
-    let wanted = ListOffsetsTopic::default()
+    let requested = ListOffsetsTopic::default()
         .with_name(topic.name.clone().into())
         .with_partitions(vec![partition]);
     let request = ListOffsetsRequest::default()
         .with_replica_id((-1).into())
         .with_isolation_level(isolation_level)
-        .with_topics(vec![wanted]);
+        .with_topics(vec![requested]);
     let response = Client::connect(test_broker.address).await?.call(7, &request).await?;
     let mut found = response.topics.iter().flat_map(|topic| &topic.partitions);
     Ok(found.next().ok_or("no partition")?.offset)
@@ -155,7 +160,7 @@ async fn commit_completes_delayed_fetch(
 ) -> Result<(), Failure> {
     let mut producer =
         TransactionalProducer::init(test_broker.address, "waking", MINUTE_MS).await?;
-    let mut fetcher = Fetcher::connect(test_broker.address, BY_ID).await?;
+    let mut fetcher = Fetcher::connect(test_broker.address, FETCH_VERSION_BY_ID).await?;
     fetcher.isolation_level = 1;
     fetcher.fetch(&[(topic, 0, 0)]).await?;
     producer.write(topic, 0).await?;
@@ -179,9 +184,9 @@ async fn fencing(
     old.write(topic, 0).await?;
     let mut new = TransactionalProducer::init(test_broker.address, "fencing", MINUTE_MS).await?;
     checks.equal((new.id, new.epoch), (old.id, 2), "a second InitProducerId bumps the epoch");
-    let found = visible(&fetch_committed(test_broker, topic).await?);
-    let aborted = Some((3, true, Some(vec![(old.id, 0)])));
-    checks.equal(found, aborted, "the old producer's open transaction is aborted");
+    let found = committed_view(&fetch_committed(test_broker, topic).await?);
+    let expected = Some((3, true, Some(vec![(old.id, 0)])));
+    checks.equal(found, expected, "the old producer's open transaction is aborted");
     checks.equal(
         old.produce(topic, 0).await?.0,
         INVALID_PRODUCER_EPOCH,
@@ -247,18 +252,19 @@ async fn timeout_aborts(
 ) -> Result<(), Failure> {
     let mut producer = TransactionalProducer::init(test_broker.address, "overdue", 500).await?;
     producer.write(topic, 0).await?;
-    let mut fetcher = Fetcher::connect(test_broker.address, BY_ID).await?;
+    let mut fetcher = Fetcher::connect(test_broker.address, FETCH_VERSION_BY_ID).await?;
     fetcher.isolation_level = 1;
     fetcher.fetch(&[(topic, 0, 0)]).await?;
     fetcher.max_wait_ms = i32::MAX;
     timeout(TIMEOUT, fetcher.fetch(&[])).await??;
-    let found = visible(&fetch_committed(test_broker, topic).await?);
-    let aborted = Some((3, true, Some(vec![(producer.id, 0)])));
-    checks.equal(found, aborted, "a transaction that times out is aborted");
+    let found = committed_view(&fetch_committed(test_broker, topic).await?);
+    let expected = Some((3, true, Some(vec![(producer.id, 0)])));
+    checks.equal(found, expected, "a transaction that times out is aborted");
     checks.equal(producer.end(true).await?, PRODUCER_FENCED, "the timeout fences the producer");
     for timeout_ms in [0, -1, 900_001] {
-        let refused = TransactionalProducer::init(test_broker.address, "overdue", timeout_ms).await;
-        checks.that(refused.is_err(), format_args!("a timeout of {timeout_ms} ms is rejected"));
+        let rejected =
+            TransactionalProducer::init(test_broker.address, "overdue", timeout_ms).await;
+        checks.that(rejected.is_err(), format_args!("a timeout of {timeout_ms} ms is rejected"));
     }
     Ok(())
 }

@@ -66,15 +66,17 @@ impl DataDir {
     }
 
     /// Finds a partition directory of `topic` that has a segment, and whose partition index is at
-    /// least `first`.
+    /// least `first_partition`.
     pub(super) fn find_log_from(
         &self,
         topic: TopicId,
-        first: usize,
+        first_partition: usize,
     ) -> io::Result<Option<PathBuf>> {
         let names = disk::names(&self.topic(topic))?;
-        for partition in
-            names.iter().filter_map(|name| name.parse().ok()).filter(|it: &usize| *it >= first)
+        for partition in names
+            .iter()
+            .filter_map(|name| name.parse().ok())
+            .filter(|it: &usize| *it >= first_partition)
         {
             let directory = self.partition(topic, partition);
             if disk::names(&directory)?.iter().any(|name| name.rsplit('.').next() == Some("log")) {

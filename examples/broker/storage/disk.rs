@@ -1,4 +1,4 @@
-//! The file operations of the broker. Every mutating operation goes through [`change`], where tests
+//! The file operations of the broker. Every mutating operation goes through [`mutate`], where tests
 //! inject failures and crashes.
 //!
 //! No file stays open, so the number of logs is not bounded by the file descriptor limit.
@@ -12,10 +12,10 @@ use std::sync::LazyLock;
 use tokio::sync::watch;
 
 /// The unit in which common file systems allocate space.
-pub(crate) const BLOCK: usize = 4 << 10;
+pub(crate) const DISK_BLOCK_BYTES: usize = 4 << 10;
 
 /// The extension of a file that is being written to replace another one.
-pub(crate) const NEW: &str = "new";
+pub(crate) const TEMP_EXTENSION: &str = "new";
 
 /// The Unix errno for an I/O error, which has no `ErrorKind`.
 const EIO: i32 = 5;
@@ -45,10 +45,10 @@ pub(crate) fn damaged(path: &Path, reason: impl Display) -> io::Error {
 }
 
 /// Runs one mutating file operation. Tests inject failures here.
-pub(crate) fn change<T>(change: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+pub(crate) fn mutate<T>(operation: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
     #[cfg(test)]
     injection::check()?;
-    change()
+    operation()
 }
 
 /// Writes all bytes. A failure may leave some of them in the file.
@@ -63,7 +63,7 @@ pub(crate) fn write_all(file: &mut File, bytes: &[u8]) -> io::Result<()> {
 
 /// Creates an empty file, unless the file exists.
 pub(crate) fn touch(path: &Path) -> io::Result<()> {
-    change(|| OpenOptions::new().create(true).append(true).open(path))
+    mutate(|| OpenOptions::new().create(true).append(true).open(path))
         .map(drop)
         .map_err(with_path(path))
 }
@@ -72,53 +72,53 @@ pub(crate) fn touch(path: &Path) -> io::Result<()> {
 /// write after them is removed by the next append, or by recovery.
 pub(crate) fn append(path: &Path, len: u64, bytes: &[u8]) -> io::Result<()> {
     let appended = (|| {
-        let mut file = change(|| OpenOptions::new().create(len == 0).append(true).open(path))?;
+        let mut file = mutate(|| OpenOptions::new().create(len == 0).append(true).open(path))?;
         match file.metadata()?.len().cmp(&len) {
             Ordering::Less => return Err(io::Error::other("another process truncated the file")),
             Ordering::Equal => {}
-            Ordering::Greater => change(|| file.set_len(len))?,
+            Ordering::Greater => mutate(|| file.set_len(len))?,
         }
-        write_all(&mut file, bytes).inspect_err(|_| drop(change(|| file.set_len(len))))
+        write_all(&mut file, bytes).inspect_err(|_| drop(mutate(|| file.set_len(len))))
     })();
     appended.map_err(with_path(path))
 }
 
 pub(crate) fn truncate(path: &Path, len: u64) -> io::Result<()> {
-    change(|| OpenOptions::new().write(true).open(path)?.set_len(len)).map_err(with_path(path))
+    mutate(|| OpenOptions::new().write(true).open(path)?.set_len(len)).map_err(with_path(path))
 }
 
 /// Creates or overwrites a file. On error the file is removed, to free its space.
-pub(crate) fn write(path: &Path, pieces: &[impl AsRef<[u8]>]) -> io::Result<()> {
-    let written = change(|| File::create(path)).and_then(|mut file| {
-        pieces.iter().try_for_each(|piece| write_all(&mut file, piece.as_ref()))
+pub(crate) fn write(path: &Path, slices: &[impl AsRef<[u8]>]) -> io::Result<()> {
+    let written = mutate(|| File::create(path)).and_then(|mut file| {
+        slices.iter().try_for_each(|slice| write_all(&mut file, slice.as_ref()))
     });
     written.inspect_err(|_| drop(remove(path))).map_err(with_path(path))
 }
 
 /// Replaces the content of a file atomically.
 pub(crate) fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let new = with_suffix(path, NEW);
+    let new = with_suffix(path, TEMP_EXTENSION);
     write(&new, &[bytes])?;
     rename(&new, path).inspect_err(|_| drop(remove(&new)))
 }
 
 pub(crate) fn rename(from: &Path, to: &Path) -> io::Result<()> {
-    change(|| fs::rename(from, to)).map_err(with_path(from))
+    mutate(|| fs::rename(from, to)).map_err(with_path(from))
 }
 
 /// Deletes a file, if it exists.
 pub(crate) fn remove(path: &Path) -> io::Result<()> {
-    if_found(change(|| fs::remove_file(path))).map(drop).map_err(with_path(path))
+    if_found(mutate(|| fs::remove_file(path))).map(drop).map_err(with_path(path))
 }
 
 /// Deletes a directory recursively, if it exists.
 pub(crate) fn remove_all(path: &Path) -> io::Result<()> {
-    if_found(change(|| fs::remove_dir_all(path))).map(drop).map_err(with_path(path))
+    if_found(mutate(|| fs::remove_dir_all(path))).map(drop).map_err(with_path(path))
 }
 
 /// Fsyncs a file or a directory, if it exists.
 pub(crate) fn sync(path: &Path) -> io::Result<()> {
-    if_found(change(|| File::open(path)?.sync_all())).map(drop).map_err(with_path(path))
+    if_found(mutate(|| File::open(path)?.sync_all())).map(drop).map_err(with_path(path))
 }
 
 /// The bytes of a file, if it exists.
@@ -156,7 +156,7 @@ pub(crate) fn with_suffix(path: &Path, extension: &str) -> PathBuf {
 /// Fault injection for the file operations of the current thread.
 #[cfg(test)]
 pub(crate) mod injection {
-    use super::BLOCK;
+    use super::DISK_BLOCK_BYTES;
     use std::cell::{Cell, RefCell};
     use std::fs::{self, File};
     use std::io;
@@ -164,7 +164,7 @@ pub(crate) mod injection {
 
     thread_local! {
         /// How many file operations still succeed, and how many fail after them.
-        static PLAN: Cell<(usize, usize)> = const { Cell::new((0, 0)) };
+        static FAILURE_SCHEDULE: Cell<(usize, usize)> = const { Cell::new((0, 0)) };
         /// A directory, and how many blocks its files may take.
         static CAPACITY: RefCell<Option<(PathBuf, u64)>> = const { RefCell::new(None) };
     }
@@ -173,15 +173,15 @@ pub(crate) mod injection {
     pub(super) fn check_space(file: &File, bytes: usize) -> io::Result<()> {
         let Some((directory, capacity)) = CAPACITY.with_borrow(Clone::clone) else { return Ok(()) };
         let len = file.metadata()?.len();
-        let more = blocks(len + bytes as u64) - blocks(len);
-        if blocks_in(&directory)? + more > capacity {
+        let extra_blocks = blocks(len + bytes as u64) - blocks(len);
+        if blocks_in(&directory)? + extra_blocks > capacity {
             return Err(io::ErrorKind::StorageFull.into());
         }
         Ok(())
     }
 
     fn blocks(bytes: u64) -> u64 {
-        bytes.div_ceil(BLOCK as u64)
+        bytes.div_ceil(DISK_BLOCK_BYTES as u64)
     }
 
     fn blocks_in(path: &Path) -> io::Result<u64> {
@@ -198,20 +198,20 @@ pub(crate) mod injection {
     }
 
     pub(super) fn check() -> io::Result<()> {
-        match PLAN.get() {
+        match FAILURE_SCHEDULE.get() {
             (_, 0) => {}
             (0, failures) => {
-                PLAN.set((0, failures - 1));
+                FAILURE_SCHEDULE.set((0, failures - 1));
                 return Err(io::ErrorKind::StorageFull.into());
             }
-            (successes, failures) => PLAN.set((successes - 1, failures)),
+            (successes, failures) => FAILURE_SCHEDULE.set((successes - 1, failures)),
         }
         Ok(())
     }
 
     /// Lets `successes` operations succeed, then fails `failures` operations as on a full disk.
     pub(crate) fn fail_after(successes: usize, failures: usize) {
-        PLAN.set((successes, failures));
+        FAILURE_SCHEDULE.set((successes, failures));
     }
 
     /// Simulates a crash: after `successes` operations, all further operations fail.
@@ -226,11 +226,11 @@ pub(crate) mod injection {
 
     /// Whether the next file operation fails.
     pub(crate) fn is_failing() -> bool {
-        matches!(PLAN.get(), (0, 1..))
+        matches!(FAILURE_SCHEDULE.get(), (0, 1..))
     }
 
     /// Whether failures are still to come.
     pub(crate) fn has_pending_failures() -> bool {
-        PLAN.get().1 > 0
+        FAILURE_SCHEDULE.get().1 > 0
     }
 }

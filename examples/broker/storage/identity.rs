@@ -40,7 +40,7 @@ pub(crate) struct Identity {
     /// The broker epoch of the previous incarnation, if it shut down cleanly.
     pub(crate) previous_epoch: Option<i64>,
     /// The content of `meta.properties`, if it is not stored yet.
-    unwritten: Option<String>,
+    unwritten_properties: Option<String>,
 }
 
 impl Identity {
@@ -54,7 +54,7 @@ impl Identity {
         let read = |name| -> io::Result<_> {
             Ok(disk::read(&root.join(name))?.map(|it| String::from_utf8_lossy(&it).into_owned()))
         };
-        let mut stored = None;
+        let mut stored_directory_id = None;
         if let Some(content) = read(MetaProperties::FILE)? {
             let properties = MetaProperties::parse(&content).map_err(|it| damaged(root, it))?;
             properties.verify(cluster_id, node_id).map_err(|error| {
@@ -65,24 +65,27 @@ impl Identity {
                     ),
                 )
             })?;
-            stored = properties.directory_id;
+            stored_directory_id = properties.directory_id;
         }
-        let directory_id = stored.unwrap_or_else(|| LogDirectoryId::random(random));
+        let directory_id = stored_directory_id.unwrap_or_else(|| LogDirectoryId::random(random));
         let (cluster_id, directory) = (cluster_id.to_owned(), Some(directory_id));
         let properties = MetaProperties { cluster_id, node_id, directory_id: directory };
-        let clean = read(CleanShutdown::FILE)?.and_then(|content| CleanShutdown::parse(&content));
+        let clean_shutdown =
+            read(CleanShutdown::FILE)?.and_then(|content| CleanShutdown::parse(&content));
         Ok(Self {
             root: root.to_owned(),
             directory_id,
-            previous_epoch: CleanShutdown::previous_epoch([clean.filter(|_| stored.is_some())]),
-            unwritten: stored.is_none().then(|| properties.to_file()),
+            previous_epoch: CleanShutdown::previous_epoch([
+                clean_shutdown.filter(|_| stored_directory_id.is_some())
+            ]),
+            unwritten_properties: stored_directory_id.is_none().then(|| properties.to_file()),
         })
     }
 
     /// Writes `meta.properties` and deletes the clean shutdown file, before any log is written.
     /// This is not called if the cluster rejects the broker, so a mistyped id is not persisted.
     pub(crate) fn mark_running(&self) -> io::Result<()> {
-        if let Some(content) = &self.unwritten {
+        if let Some(content) = &self.unwritten_properties {
             self.write(MetaProperties::FILE, content)?;
         }
         disk::remove(&self.root.join(CleanShutdown::FILE))?;
@@ -96,7 +99,7 @@ impl Identity {
 
     fn write(&self, name: &str, content: &str) -> io::Result<()> {
         let path = self.root.join(name);
-        let new = disk::with_suffix(&path, disk::NEW);
+        let new = disk::with_suffix(&path, disk::TEMP_EXTENSION);
         let mut file = File::create(&new).map_err(with_path(&new))?;
         file.write_all(content.as_bytes())
             .and_then(|()| file.sync_all())

@@ -36,14 +36,14 @@ impl Journal {
         let (content, _zeros) = file.split_at(len);
         let content = content.strip_prefix(BYTE_ORDER_MARK).unwrap_or(content);
         let (mut records, mut lacks_newline) = (Vec::new(), false);
-        for (number, line) in (1..).zip(content.split_inclusive(|byte| *byte == b'\n')) {
-            if let Some(record) = parse(line) {
+        for (line_number, line) in (1..).zip(content.split_inclusive(|byte| *byte == b'\n')) {
+            if let Some(record) = parse_line(line) {
                 records.push(record);
                 lacks_newline = !line.ends_with(b"\n");
             } else if is_torn(line) {
                 len -= line.len();
             } else if !line.trim_ascii().is_empty() {
-                return Err(damaged(&path, format_args!("line {number} is damaged")));
+                return Err(damaged(&path, format_args!("line {line_number} is damaged")));
             }
         }
         let len = len as u64;
@@ -56,7 +56,11 @@ impl Journal {
 
     /// Appends a record. On error nothing is appended.
     pub(crate) fn append(&mut self, record: &Value) -> io::Result<()> {
-        let content = if self.lacks_newline { format!("\n{}", line(record)) } else { line(record) };
+        let content = if self.lacks_newline {
+            format!("\n{}", encode_line(record))
+        } else {
+            encode_line(record)
+        };
         disk::append(&self.path, self.len, content.as_bytes())?;
         self.len += content.len() as u64;
         self.lacks_newline = false;
@@ -70,7 +74,7 @@ impl Journal {
 
     /// Replaces all records.
     pub(crate) fn rewrite(&mut self, records: impl Iterator<Item = Value>) -> io::Result<()> {
-        let content: String = records.map(|record| line(&record)).collect();
+        let content: String = records.map(|record| encode_line(&record)).collect();
         disk::replace(&self.path, content.as_bytes())?;
         self.len = content.len() as u64;
         self.len_when_rewritten = self.len;
@@ -79,12 +83,12 @@ impl Journal {
     }
 }
 
-fn line(record: &Value) -> String {
+fn encode_line(record: &Value) -> String {
     let record = record.to_string();
     format!("{:08x} {record}\n", crc32c::crc32c(record.as_bytes()))
 }
 
-fn parse(line: &[u8]) -> Option<Value> {
+fn parse_line(line: &[u8]) -> Option<Value> {
     let (checksum, record) = str::from_utf8(line.trim_ascii()).ok()?.split_once(' ')?;
     let checksum_matches =
         u32::from_str_radix(checksum, 16).ok()? == crc32c::crc32c(record.as_bytes());

@@ -1,6 +1,6 @@
 //! A single node's metadata: its topics, the configs of groups, and the allocated producer ids.
 
-use super::disk::{BLOCK as DISK_BLOCK, damaged};
+use super::disk::{DISK_BLOCK_BYTES, damaged};
 use super::{Journal, Priority, Reserve, Store};
 use crate::config::ConfigOverrides;
 use kafka_coordination::TopicId;
@@ -31,7 +31,7 @@ pub(crate) struct Metadata {
     /// The config overrides of each group that has any.
     groups: BTreeMap<String, ConfigOverrides>,
     /// The deleted topics whose logs may still be on disk. No other logs are ever deleted.
-    deleted: BTreeSet<TopicId>,
+    deleted_topics: BTreeSet<TopicId>,
     /// The first producer id that is not allocated.
     next_producer_id: i64,
 }
@@ -48,7 +48,7 @@ impl Metadata {
             cluster_id,
             is_new: records.is_empty(),
             topics: BTreeMap::new(),
-            deleted: BTreeSet::new(),
+            deleted_topics: BTreeSet::new(),
             groups: BTreeMap::new(),
             next_producer_id: 0,
         };
@@ -56,7 +56,8 @@ impl Metadata {
             let unknown = || damaged(&path, format_args!("unknown record {record}"));
             metadata.replay(record).ok_or_else(unknown)?;
         }
-        for id in directory.topics()?.into_iter().filter(|id| !metadata.deleted.contains(id)) {
+        for id in directory.topics()?.into_iter().filter(|id| !metadata.deleted_topics.contains(id))
+        {
             let partitions = metadata.topics.get(&id).map_or(0, |topic| topic.partitions);
             if let Some(log) = directory.find_log_from(id, partitions)? {
                 let reason = format!("lines are missing: none has the log in {}", log.display());
@@ -68,7 +69,7 @@ impl Metadata {
 
     /// Finishes the deletions that a crash has interrupted, and compacts the journal.
     pub(crate) fn recover(&mut self, store: &Store) -> io::Result<()> {
-        self.deleted.retain(|id| store.delete_logs(*id).is_err());
+        self.deleted_topics.retain(|id| store.delete_logs(*id).is_err());
         // Only a new cluster needs the rewrite, to store its id. An existing cluster starts even on
         // a full disk.
         self.rewrite().or_else(|error| if self.is_new { Err(error) } else { Ok(()) })
@@ -86,26 +87,27 @@ impl Metadata {
     pub(crate) fn put_topic(&mut self, id: TopicId, topic: StoredTopic) -> io::Result<()> {
         self.journal.append(&topic_record(id, &topic))?;
         self.topics.insert(id, topic);
-        self.deleted.remove(&id);
+        self.deleted_topics.remove(&id);
         self.rewrite_if_needed();
         Ok(())
     }
 
     /// Records the deletion of a topic. Call [`Self::finish_deletion`] next, to delete its logs.
     pub(crate) fn delete_topic(&mut self, id: TopicId, reserve: &Reserve) -> io::Result<()> {
-        reserve
-            .write(Priority::Cleanup, DISK_BLOCK, || self.journal.append(&deleted_record(id)))?;
+        reserve.write(Priority::Cleanup, DISK_BLOCK_BYTES, || {
+            self.journal.append(&deleted_record(id))
+        })?;
         self.topics.remove(&id);
-        self.deleted.insert(id);
+        self.deleted_topics.insert(id);
         self.rewrite_if_needed();
         Ok(())
     }
 
-    /// Deletes the logs of a deleted topic, and removes it from `deleted`. On failure the next
-    /// startup retries.
+    /// Deletes the logs of a deleted topic, and removes it from `deleted_topics`. On failure the
+    /// next startup retries.
     pub(crate) fn finish_deletion(&mut self, id: TopicId, store: &Store) {
         if store.delete_logs(id).is_ok() {
-            self.deleted.remove(&id);
+            self.deleted_topics.remove(&id);
         }
     }
 
@@ -134,7 +136,7 @@ impl Metadata {
     }
 
     /// Allocates a block of unused producer ids.
-    pub(crate) fn take_producer_ids(&mut self) -> io::Result<Range<i64>> {
+    pub(crate) fn allocate_producer_id_block(&mut self) -> io::Result<Range<i64>> {
         let first = self.next_producer_id;
         self.journal.append(&producer_ids_record(first + PRODUCER_ID_BLOCK_SIZE))?;
         self.next_producer_id = first + PRODUCER_ID_BLOCK_SIZE;
@@ -150,12 +152,13 @@ impl Metadata {
     }
 
     fn rewrite(&mut self) -> io::Result<()> {
-        let head =
+        let first_records =
             [json!({ "cluster_id": self.cluster_id }), producer_ids_record(self.next_producer_id)];
         let topics = self.topics.iter().map(|(id, topic)| topic_record(*id, topic));
         let groups = self.groups.iter().map(|(id, configs)| group_record(id, configs));
-        let deleted = self.deleted.iter().copied().map(deleted_record);
-        self.journal.rewrite(head.into_iter().chain(topics).chain(groups).chain(deleted))
+        let deleted_topics = self.deleted_topics.iter().copied().map(deleted_record);
+        self.journal
+            .rewrite(first_records.into_iter().chain(topics).chain(groups).chain(deleted_topics))
     }
 
     fn replay(&mut self, record: &Value) -> Option<()> {
@@ -173,13 +176,13 @@ impl Metadata {
             };
             let id = id.as_str()?.parse().ok()?;
             self.topics.insert(id, topic);
-            self.deleted.remove(&id);
+            self.deleted_topics.remove(&id);
         } else if let Some(id) = record.get("group") {
             self.set_group_configs(id.as_str()?, parse_configs(record.get("settings")?)?);
         } else {
             let id = record.get("deleted_topic")?.as_str()?.parse().ok()?;
             self.topics.remove(&id);
-            self.deleted.insert(id);
+            self.deleted_topics.insert(id);
         }
         Some(())
     }

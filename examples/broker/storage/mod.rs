@@ -44,11 +44,11 @@ use std::sync::Arc;
 use tracing::warn;
 
 /// The legacy journal of transactions, which `__transaction_state` replaces.
-const LEGACY_TRANSACTIONS: &str = "transactions";
+const LEGACY_TRANSACTIONS_JOURNAL: &str = "transactions";
 
 /// The extensions of a log directory that is being deleted, and of a stray replica's directory.
-const DELETED: &str = "deleted";
-const STRAY: &str = "stray";
+const DELETED_EXTENSION: &str = "deleted";
+const STRAY_EXTENSION: &str = "stray";
 
 /// The locked data directory and its disk reserve.
 #[derive(Debug)]
@@ -73,7 +73,7 @@ impl Store {
     /// Deletes a partition's log. The directory is renamed first, so a crash leaves no partial log.
     pub(crate) fn delete_log(&self, id: TopicIdPartition) -> io::Result<()> {
         let directory = self.log_directory(id);
-        let deleted = disk::with_suffix(&directory, DELETED);
+        let deleted = disk::with_suffix(&directory, DELETED_EXTENSION);
         disk::remove_all(&deleted)?;
         if disk::if_found(disk::rename(&directory, &deleted))?.is_some() {
             disk::remove_all(&deleted)?;
@@ -93,10 +93,10 @@ impl Store {
             let directory = self.directory.topic(topic);
             for name in disk::names(&directory)? {
                 let path = directory.join(&name);
-                if path.extension().is_some_and(|extension| extension == DELETED) {
+                if path.extension().is_some_and(|extension| extension == DELETED_EXTENSION) {
                     disk::remove_all(&path)?;
                 } else if name.parse().is_ok_and(|it| is_stray(TopicIdPartition::new(topic, it))) {
-                    let stray = disk::with_suffix(&path, STRAY);
+                    let stray = disk::with_suffix(&path, STRAY_EXTENSION);
                     disk::remove_all(&stray)?;
                     disk::rename(&path, &stray)?;
                     warn!("{} is no replica of this broker, and may be deleted", stray.display());
@@ -133,11 +133,11 @@ impl Store {
 
     /// Reads the legacy journal in which version 0.1.0 stored transactions, if it still exists.
     pub(crate) fn legacy_transactions(&self) -> io::Result<Option<Vec<Value>>> {
-        self.directory.legacy_journal(LEGACY_TRANSACTIONS)
+        self.directory.legacy_journal(LEGACY_TRANSACTIONS_JOURNAL)
     }
 
     /// Deletes the legacy journal of transactions.
     pub(crate) fn delete_legacy_transactions(&self) -> io::Result<()> {
-        self.directory.delete_journal(LEGACY_TRANSACTIONS)
+        self.directory.delete_journal(LEGACY_TRANSACTIONS_JOURNAL)
     }
 }

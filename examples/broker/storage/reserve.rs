@@ -6,7 +6,7 @@
 //! accepted only while the file covers all claims. On a full disk the file is truncated to free
 //! space for those writes.
 
-use super::disk::{self, BLOCK, with_path};
+use super::disk::{self, DISK_BLOCK_BYTES, with_path};
 use crate::memory::budget::{Allocation, Budget};
 use crate::sync::lock;
 use std::fs::{self, OpenOptions};
@@ -15,16 +15,17 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
 /// The bytes reserved in addition to the claims of logs.
-const BASE: usize = 8 * BLOCK;
+const BASE_RESERVE_BYTES: usize = 8 * DISK_BLOCK_BYTES;
 /// The file grows in steps of this many bytes.
-const STEP: usize = 4 * BLOCK;
+const GROWTH_STEP_BYTES: usize = 4 * DISK_BLOCK_BYTES;
 
 /// How much of the reserve a write may take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Priority {
-    /// Only the part of the file that exceeds `BASE` plus the claims of the logs.
+    /// Only the part of the file that exceeds `BASE_RESERVE_BYTES` plus the claims of the logs.
     Normal,
-    /// Also half of `BASE`, but no log's claim. For a marker that ends no transaction.
+    /// Also half of `BASE_RESERVE_BYTES`, but no log's claim. For a marker that ends no
+    /// transaction.
     Fence,
     /// The whole reserve. For a write that deletes data or ends a transaction.
     Cleanup,
@@ -34,7 +35,7 @@ pub(crate) enum Priority {
 #[derive(Debug, Default)]
 pub(crate) struct Reserve {
     path: Option<PathBuf>,
-    claims: Arc<Budget>,
+    log_claims: Arc<Budget>,
     /// The length of the file.
     len: Mutex<usize>,
 }
@@ -44,37 +45,40 @@ impl Reserve {
     pub(super) fn open(path: PathBuf) -> io::Result<Self> {
         let metadata = disk::if_found(fs::metadata(&path)).map_err(with_path(&path))?;
         let len = metadata.and_then(|it| it.len().try_into().ok()).unwrap_or(0);
-        Ok(Self { path: Some(path), claims: Arc::default(), len: Mutex::new(len) })
+        Ok(Self { path: Some(path), log_claims: Arc::default(), len: Mutex::new(len) })
     }
 
     /// Creates an empty claim on the reserve.
     pub(crate) fn claim(&self) -> Allocation {
-        Allocation::of(&self.claims)
+        Allocation::of(&self.log_claims)
     }
 
-    fn needed(&self) -> usize {
-        BASE + self.claims.used()
+    fn required_bytes(&self) -> usize {
+        BASE_RESERVE_BYTES + self.log_claims.used()
     }
 
-    /// Grows the file to cover all claims plus `more` bytes. Partial growth is kept after an error.
-    pub(crate) fn ensure(&self, more: usize) -> io::Result<()> {
+    /// Grows the file to cover all claims plus `extra_bytes`. Partial growth is kept after an
+    /// error.
+    pub(crate) fn ensure(&self, extra_bytes: usize) -> io::Result<()> {
         let Some(path) = &self.path else { return Ok(()) };
-        let needed = self.needed() + more;
-        let wanted = needed.next_multiple_of(STEP);
+        let required_bytes = self.required_bytes() + extra_bytes;
+        let target_len = required_bytes.next_multiple_of(GROWTH_STEP_BYTES);
         let mut len = lock(&self.len);
-        if *len > 2 * wanted {
-            self.shrink(&mut len, wanted);
+        if *len > 2 * target_len {
+            self.shrink(&mut len, target_len);
         }
-        if *len >= needed {
+        if *len >= required_bytes {
             return Ok(());
         }
-        let opened = disk::change(|| OpenOptions::new().create(true).append(true).open(path));
+        let opened = disk::mutate(|| OpenOptions::new().create(true).append(true).open(path));
         let mut file = opened.map_err(with_path(path))?;
-        let missing = wanted - *len;
-        let mut steps = (0..missing).step_by(STEP).map(|done| STEP.min(missing - done));
+        let missing = target_len - *len;
+        let mut steps = (0..missing)
+            .step_by(GROWTH_STEP_BYTES)
+            .map(|done| GROWTH_STEP_BYTES.min(missing - done));
         let grown = steps.try_for_each(|bytes| disk::write_all(&mut file, &vec![0; bytes]));
         *len = file.metadata().map_err(with_path(path))?.len().try_into().unwrap_or(usize::MAX);
-        if *len >= needed { Ok(()) } else { grown.map_err(with_path(path)) }
+        if *len >= required_bytes { Ok(()) } else { grown.map_err(with_path(path)) }
     }
 
     /// Runs `write`, which writes about `bytes` bytes and must change nothing if it fails. If the
@@ -86,18 +90,18 @@ impl Reserve {
         mut write: impl FnMut() -> io::Result<()>,
     ) -> io::Result<()> {
         let mut written = write();
-        if !is_full(&written) {
+        if !is_disk_full(&written) {
             return written;
         }
-        let floor = match priority {
-            Priority::Normal => self.needed(),
-            Priority::Fence => self.needed() - BASE / 2,
+        let min_len = match priority {
+            Priority::Normal => self.required_bytes(),
+            Priority::Fence => self.required_bytes() - BASE_RESERVE_BYTES / 2,
             Priority::Cleanup => 0,
         };
         let mut len = lock(&self.len);
         // Free only what this write needs at first, since other programs may take any free space.
-        for target in [len.saturating_sub(bytes + BLOCK).max(floor), floor] {
-            if is_full(&written) && self.shrink(&mut len, target) {
+        for target in [len.saturating_sub(bytes + DISK_BLOCK_BYTES).max(min_len), min_len] {
+            if is_disk_full(&written) && self.shrink(&mut len, target) {
                 written = write();
             }
         }
@@ -115,7 +119,7 @@ impl Reserve {
     }
 }
 
-fn is_full(written: &io::Result<()>) -> bool {
+fn is_disk_full(written: &io::Result<()>) -> bool {
     use io::ErrorKind::{QuotaExceeded, StorageFull};
     written.as_ref().is_err_and(|error| matches!(error.kind(), StorageFull | QuotaExceeded))
 }

@@ -37,17 +37,17 @@ fn a_truncated_journal_keeps_its_complete_records() {
     let file = TempJournal::new("cut");
     let (mut journal, records) = file.open().unwrap();
     assert!(records.is_empty());
-    let mut ends = vec![0];
+    let mut line_ends = vec![0];
     for number in 0..3 {
         journal.append(&record(number)).unwrap();
-        ends.push(fs::metadata(&file.0).unwrap().len());
+        line_ends.push(fs::metadata(&file.0).unwrap().len());
     }
     let whole = fs::read(&file.0).unwrap();
     for len in 0..=whole.len() {
         fs::write(&file.0, &whole[..len]).unwrap();
         let (mut journal, records) = file.open().unwrap();
         // A line that lacks only its newline is complete.
-        let kept = ends.iter().filter(|end| **end > 0 && **end <= len as u64 + 1).count();
+        let kept = line_ends.iter().filter(|end| **end > 0 && **end <= len as u64 + 1).count();
         assert_eq!(records, (0..kept).map(record).collect::<Vec<_>>(), "{len} bytes");
         journal.append(&record(9)).unwrap();
         let (_, records) = file.open().unwrap();
@@ -85,22 +85,22 @@ fn a_flipped_bit_is_harmless_or_reported() {
 fn whitespace_edits_lose_no_record() {
     let file = TempJournal::new("edited");
     let content = String::from_utf8(two_lines(&file)).unwrap();
-    let bare = content.trim_end();
+    let trimmed = content.trim_end();
     for edited in [
-        bare.to_owned(),
-        format!("{bare} "),
-        format!("{bare} \n"),
+        trimmed.to_owned(),
+        format!("{trimmed} "),
+        format!("{trimmed} \n"),
         format!("{content}\n\n"),
         format!("\u{feff}{content}"),
         content.replace('\n', "\r\n"),
         format!("{content}\0\0\0"),
-        format!("{bare}\0\0\0"),
+        format!("{trimmed}\0\0\0"),
     ] {
         fs::write(&file.0, &edited).unwrap();
         file.open().unwrap().0.append(&record(2)).unwrap();
         assert_eq!(file.open().unwrap().1, [0, 1, 2].map(record), "{edited:?}");
     }
-    fs::write(&file.0, bare.replace("\"number\":1", "\"number\":2")).unwrap();
+    fs::write(&file.0, trimmed.replace("\"number\":1", "\"number\":2")).unwrap();
     assert!(file.open().unwrap_err().to_string().ends_with("line 2 is damaged"));
 }
 

@@ -3,15 +3,15 @@
 use super::client::{Client, Failure, batch};
 use super::fetcher::Fetcher;
 use super::transactional::TransactionalProducer;
-use super::{BY_ID, Checks, TestBroker};
+use super::{Checks, FETCH_VERSION_BY_ID, TestBroker};
 use crate::args::Args;
 use kafka_coordination::fetch::FetchMetadata;
 use kafka_protocol::messages::ApiVersionsRequest;
 use std::time::Duration;
 use tokio::time::timeout;
 
-const SESSIONS: u32 = 6;
-const CONNECTIONS: usize = 4;
+const MAX_SESSIONS: u32 = 6;
+const MAX_CONNECTIONS: usize = 4;
 const MINUTE_MS: i32 = 60_000;
 /// Longer than a new client has to wait for a connection slot.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -19,8 +19,8 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 pub(super) async fn check(checks: &mut Checks) -> Result<(), Failure> {
     let args = Args {
         memory_bytes: Some(100_000),
-        sessions: SESSIONS,
-        connections: CONNECTIONS,
+        sessions: MAX_SESSIONS,
+        connections: MAX_CONNECTIONS,
         ..Args::default()
     };
     let (test_broker, server) = TestBroker::start(args).await?;
@@ -49,7 +49,7 @@ async fn records(
     checks.that(stored > 50, format_args!("{stored} batches of 1,000 bytes were stored first"));
     checks.equal(producer.end(true).await?, 0, "a transaction that is open can end");
 
-    let mut fetcher = Fetcher::connect(test_broker.address, BY_ID).await?;
+    let mut fetcher = Fetcher::connect(test_broker.address, FETCH_VERSION_BY_ID).await?;
     let mut found = 0;
     for offset in 1..=stored {
         found += i64::from(fetcher.fetch(&[(&topic, 0, offset)]).await?.with_records() == [0]);
@@ -71,8 +71,8 @@ async fn sessions(
 ) -> Result<(), Failure> {
     let topic = client.create("sessions", 1).await?;
     let before = test_broker.broker.state_stats().sessions;
-    let mut fetcher = Fetcher::connect(test_broker.address, BY_ID).await?;
-    for _ in 0..SESSIONS {
+    let mut fetcher = Fetcher::connect(test_broker.address, FETCH_VERSION_BY_ID).await?;
+    for _ in 0..MAX_SESSIONS {
         let response =
             fetcher.fetch_with_metadata(FetchMetadata::INITIAL, &[(&topic, 0, 0)], &[]).await?;
         checks.equal(response.errors(), vec![(0, 0)], "a fetch is served, with a session or not");
@@ -80,7 +80,7 @@ async fn sessions(
     let sessions = (before, test_broker.broker.state_stats().sessions);
     checks.equal(
         sessions,
-        (1, u64::from(SESSIONS / 2)),
+        (1, u64::from(MAX_SESSIONS / 2)),
         "one client program gets at most half the sessions",
     );
     Ok(())
@@ -93,13 +93,14 @@ async fn clients(
     mut first: Client,
 ) -> Result<(), Failure> {
     let mut others = Vec::new();
-    for _ in 0..=CONNECTIONS {
+    for _ in 0..=MAX_CONNECTIONS {
         let mut client = Client::connect(test_broker.address).await?;
         let served = timeout(TIMEOUT, client.call(0, &ApiVersionsRequest::default())).await;
         checks.that(served.is_ok_and(|it| it.is_ok()), "a new client is accepted");
         others.push(client);
     }
-    let left = timeout(TIMEOUT, first.receive()).await??;
-    checks.that(left.is_none(), "the connection that was idle for the longest time is closed");
+    let next_frame = timeout(TIMEOUT, first.receive()).await??;
+    checks
+        .that(next_frame.is_none(), "the connection that was idle for the longest time is closed");
     Ok(())
 }

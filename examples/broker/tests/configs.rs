@@ -24,10 +24,10 @@ const APPEND: i8 = 2;
 /// The ids of Kafka's `ConfigSource`.
 const DYNAMIC_TOPIC_CONFIG: i8 = 1;
 const STATIC_BROKER_CONFIG: i8 = 4;
-const DEFAULT: i8 = 5;
+const DEFAULT_CONFIG: i8 = 5;
 
 const UNKNOWN_TOPIC: i16 = 3;
-const TOO_LARGE: i16 = 10;
+const MESSAGE_TOO_LARGE: i16 = 10;
 const INVALID_TIMESTAMP: i16 = 32;
 const INVALID_CONFIG: i16 = 40;
 const INVALID_REQUEST: i16 = 42;
@@ -78,12 +78,12 @@ pub(super) async fn create_with(
 pub(super) async fn describe_config(
     client: &mut Client,
     version: i16,
-    kind: i8,
+    resource_type: i8,
     resource: &'static str,
     name: &'static str,
 ) -> Result<Option<(String, i8)>, Failure> {
     let resource = DescribeConfigsResource::default()
-        .with_resource_type(kind)
+        .with_resource_type(resource_type)
         .with_resource_name(StrBytes::from_static_str(resource))
         .with_configuration_keys(Some(vec![StrBytes::from_static_str(name)]));
     let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
@@ -104,14 +104,14 @@ async fn configs_at_creation(checks: &mut Checks, client: &mut Client) -> Result
         "the CreateTopics response has the configs",
     );
     for version in 1..=4 {
-        for (kind, resource, name, expected) in [
+        for (resource_type, resource, name, expected) in [
             (TOPIC, "given", "retention.ms", Some(("5000", DYNAMIC_TOPIC_CONFIG))),
             (TOPIC, "given", "segment.bytes", Some(("1048576", STATIC_BROKER_CONFIG))),
-            (TOPIC, "given", "max.message.bytes", Some(("1048588", DEFAULT))),
+            (TOPIC, "given", "max.message.bytes", Some(("1048588", DEFAULT_CONFIG))),
             (TOPIC, "given", "no.such", None),
             (BROKER, "1", "log.segment.bytes", Some(("1048576", STATIC_BROKER_CONFIG))),
         ] {
-            let found = describe_config(client, version, kind, resource, name).await?;
+            let found = describe_config(client, version, resource_type, resource, name).await?;
             let expected = expected.map(|(value, source)| (value.to_owned(), source));
             checks.equal(found, expected, format_args!("DescribeConfigs {version} has {name}"));
         }
@@ -127,25 +127,25 @@ async fn configs_at_creation(checks: &mut Checks, client: &mut Client) -> Result
 }
 
 /// A config change: name, operation and value.
-type Change = (&'static str, i8, Option<&'static str>);
+type ConfigChange = (&'static str, i8, Option<&'static str>);
 
 /// Sends `IncrementalAlterConfigs`, and returns the error code.
 pub(super) async fn alter(
     client: &mut Client,
     version: i16,
-    (kind, resource): (i8, &'static str),
-    changes: &[Change],
+    (resource_type, resource): (i8, &'static str),
+    changes: &[ConfigChange],
     validate_only: bool,
 ) -> Result<i16, Failure> {
     use incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
-    let config = |(name, operation, value): &Change| {
+    let config = |(name, operation, value): &ConfigChange| {
         AlterableConfig::default()
             .with_name(StrBytes::from_static_str(name))
             .with_config_operation(*operation)
             .with_value(value.map(StrBytes::from_static_str))
     };
     let resource = AlterConfigsResource::default()
-        .with_resource_type(kind)
+        .with_resource_type(resource_type)
         .with_resource_name(StrBytes::from_static_str(resource))
         .with_configs(changes.iter().map(config).collect());
     let request = IncrementalAlterConfigsRequest::default()
@@ -156,7 +156,7 @@ pub(super) async fn alter(
 }
 
 /// Replaces all configs of a topic with a single config. Returns the error code.
-async fn replace(
+async fn replace_configs(
     client: &mut Client,
     version: i16,
     topic: &'static str,
@@ -195,11 +195,15 @@ async fn altered_configs(checks: &mut Checks, client: &mut Client) -> Result<(),
         }
         alter(client, version, topic, &[("cleanup.policy", DELETE, None)], false).await?;
         let found = describe_config(client, 4, TOPIC, "changed", "cleanup.policy").await?;
-        checks.equal(found, Some(("delete".to_owned(), DEFAULT)), "DELETE restores the default");
+        checks.equal(
+            found,
+            Some(("delete".to_owned(), DEFAULT_CONFIG)),
+            "DELETE restores the default",
+        );
     }
     for version in 0..=2 {
         alter(client, 1, topic, &[("segment.ms", SET, Some("7"))], false).await?;
-        let error = replace(client, version, "changed", ("retention.ms", "8000")).await?;
+        let error = replace_configs(client, version, "changed", ("retention.ms", "8000")).await?;
         checks.equal(error, 0, format_args!("AlterConfigs {version} replaces all configs"));
         let found = (
             describe_config(client, 4, TOPIC, "changed", "retention.ms").await?,
@@ -207,7 +211,7 @@ async fn altered_configs(checks: &mut Checks, client: &mut Client) -> Result<(),
         );
         let expected = (
             Some(("8000".to_owned(), DYNAMIC_TOPIC_CONFIG)),
-            Some(("604800000".to_owned(), DEFAULT)),
+            Some(("604800000".to_owned(), DEFAULT_CONFIG)),
         );
         checks.equal(found, expected, "configs that the request omits are reset");
     }
@@ -254,7 +258,7 @@ async fn configs_are_enforced(checks: &mut Checks, client: &mut Client) -> Resul
     let topic = create_with(client, "obeyed", &[("max.message.bytes", "200")]).await?;
     let large = batch(&[1], 200)?;
     let (error, _) = client.produce(&topic, 0, large.clone()).await?;
-    checks.equal(error, TOO_LARGE, "a batch over max.message.bytes is rejected");
+    checks.equal(error, MESSAGE_TOO_LARGE, "a batch over max.message.bytes is rejected");
     let larger = [("max.message.bytes", SET, Some("300"))];
     alter(client, 1, (TOPIC, "obeyed"), &larger, false).await?;
     let reply = client.produce(&topic, 0, large).await?;
@@ -285,15 +289,15 @@ async fn configs_survive_restart(checks: &mut Checks) -> Result<(), Failure> {
     let topic = create_with(&mut client, "stored", &[("segment.ms", "7")]).await?;
     let smaller = [("max.message.bytes", SET, Some("200"))];
     alter(&mut client, 1, (TOPIC, "stored"), &smaller, false).await?;
-    let image = directory.crash("settings-image")?;
+    let crash_copy = directory.crash("settings-image")?;
     server.abort();
 
-    let (test_broker, server) = TestBroker::start(args(&image)).await?;
+    let (test_broker, server) = TestBroker::start(args(&crash_copy)).await?;
     let mut client = Client::connect(test_broker.address).await?;
     let found = describe_config(&mut client, 4, TOPIC, "stored", "segment.ms").await?;
     checks.equal(found, Some(("7".to_owned(), DYNAMIC_TOPIC_CONFIG)), "configs survive a restart");
     let (error, _) = client.produce(&topic, 0, batch(&[1], 200)?).await?;
-    checks.equal(error, TOO_LARGE, "configs are enforced after a restart");
+    checks.equal(error, MESSAGE_TOO_LARGE, "configs are enforced after a restart");
     server.abort();
     Ok(())
 }

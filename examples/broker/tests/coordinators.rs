@@ -18,7 +18,7 @@ use tokio::time::{sleep, timeout};
 /// Group ids and transactional ids, one for each of three partitions.
 const IDS: [&str; 3] = ["c", "a", "b"];
 const TIMEOUT: Duration = Duration::from_secs(60);
-const POLL: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 fn args_with_data_dir(directory: &Directory) -> Args {
     Args { data_dir: Some(directory.path().to_owned()), ..Args::default() }
@@ -43,7 +43,7 @@ async fn transactions_across_several_coordinator_partitions_survive_a_crash() {
     let directory = Directory::new("coordinators").unwrap();
     let (test_broker, _server) = TestBroker::start(args_with_data_dir(&directory)).await.unwrap();
     for topic in [OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC] {
-        test_broker.broker.source.local().unwrap().create_topic(topic, 3).unwrap();
+        test_broker.broker.metadata_source.local().unwrap().create_topic(topic, 3).unwrap();
     }
     let mut client = Client::connect(test_broker.address).await.unwrap();
     let topic = client.create("input", 1).await.unwrap();
@@ -55,8 +55,8 @@ async fn transactions_across_several_coordinator_partitions_survive_a_crash() {
         producers.push(producer);
     }
 
-    let image = directory.crash("coordinators-open").unwrap();
-    let (test_broker, _server) = TestBroker::start(args_with_data_dir(&image)).await.unwrap();
+    let crash_copy = directory.crash("coordinators-open").unwrap();
+    let (test_broker, _server) = TestBroker::start(args_with_data_dir(&crash_copy)).await.unwrap();
     let mut client = Client::connect(test_broker.address).await.unwrap();
     let listed = client.call(0, &ListTransactionsRequest::default()).await.unwrap();
     let listed = listed.transaction_states.iter().map(|it| it.transactional_id.as_str());
@@ -74,7 +74,7 @@ async fn a_resigning_coordinator_fails_pending_requests_and_reloads_on_election(
     let args = Args { rebalance_delay_ms: 600_000, ..Args::default() };
     let (test_broker, _server) = TestBroker::start(args).await.unwrap();
     let broker = &test_broker.broker;
-    broker.source.local().unwrap().create_topic(OFFSETS_TOPIC, 3).unwrap();
+    broker.metadata_source.local().unwrap().create_topic(OFFSETS_TOPIC, 3).unwrap();
     let mut client = Client::connect(test_broker.address).await.unwrap();
     let topic = client.create("input", 1).await.unwrap();
     let mut producer =
@@ -91,7 +91,7 @@ async fn a_resigning_coordinator_fails_pending_requests_and_reloads_on_election(
         .with_protocols(vec![JoinGroupRequestProtocol::default()]);
     let resign = async {
         while broker.state_stats().groups.members == 0 {
-            sleep(POLL).await;
+            sleep(POLL_INTERVAL).await;
         }
         broker.coordinators.resign(CoordinatorType::Group, 1, None);
     };
@@ -105,7 +105,7 @@ async fn a_resigning_coordinator_fails_pending_requests_and_reloads_on_election(
     broker.coordinators.elect(CoordinatorType::Group, 1, 0);
     let loaded = async {
         while offsets(&mut client).await != [(0, Some(7)); 3] {
-            sleep(POLL).await;
+            sleep(POLL_INTERVAL).await;
         }
     };
     timeout(TIMEOUT, loaded).await.unwrap();
@@ -117,17 +117,17 @@ async fn the_partitions_of_one_produce_request_are_added_in_one_write() {
     let mut producer =
         TransactionalProducer::init(test_broker.address, "t", 600_000).await.unwrap();
     let topic = producer.client.create("output", 3).await.unwrap();
-    let writer =
+    let batch_producer =
         BatchProducer { id: producer.id, epoch: producer.epoch, sequence: 0, transactional: true };
-    let mut request = produce(&topic, 0, batch_of(writer, &[1], 10).unwrap());
+    let mut request = produce(&topic, 0, batch_of(batch_producer, &[1], 10).unwrap());
     request.transactional_id = Some(StrBytes::from_static_str("t").into());
     let partitions = &mut request.topic_data[0].partition_data;
     partitions.extend([1, 2].map(|index| partitions[0].clone().with_index(index)));
 
     let topics = test_broker.broker.topics();
-    let records =
+    let end_offset =
         || topics.partition(TRANSACTION_STATE_TOPIC, 0).unwrap().with_log(|log| log.end_offset());
-    let before = records();
+    let before = end_offset();
     // Before `Produce` version 12, the client has to send `AddPartitionsToTxn` itself.
     for (version, error, written) in
         [(11, ErrorCode::TransactionAbortable, 0), (12, ErrorCode::None, 1)]
@@ -135,6 +135,6 @@ async fn the_partitions_of_one_produce_request_are_added_in_one_write() {
         let response = producer.client.call(version, &request).await.unwrap();
         let codes = response.responses[0].partition_responses.iter().map(|it| it.error_code);
         assert_eq!(codes.collect::<Vec<_>>(), [error.code(); 3]);
-        assert_eq!(records() - before, written);
+        assert_eq!(end_offset() - before, written);
     }
 }

@@ -22,9 +22,9 @@ impl Directory {
 
     /// Copies the directory, as it would be if its broker were killed now.
     pub(crate) fn crash(&self, name: &str) -> Result<Self, Failure> {
-        let image = Self::new(name)?;
-        copy(&self.0, &image.0)?;
-        Ok(image)
+        let crash_copy = Self::new(name)?;
+        copy(&self.0, &crash_copy.0)?;
+        Ok(crash_copy)
     }
 
     /// Every file with its bytes.
@@ -66,14 +66,14 @@ fn copy(from: &Path, to: &Path) -> Result<(), Failure> {
 
 fn find(
     directory: &Path,
-    wanted: &dyn Fn(&Path) -> bool,
+    is_match: &dyn Fn(&Path) -> bool,
     found: &mut Vec<PathBuf>,
 ) -> Result<(), Failure> {
     for entry in fs::read_dir(directory)? {
         let path = entry?.path();
         if path.is_dir() {
-            find(&path, wanted, found)?;
-        } else if wanted(&path) {
+            find(&path, is_match, found)?;
+        } else if is_match(&path) {
             found.push(path);
         }
     }

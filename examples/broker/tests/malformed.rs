@@ -32,7 +32,7 @@ use tokio::time::timeout;
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The values written over a request: maximal counts and lengths, as integers and as varints.
-const HUGE: [&[u8]; 4] = [
+const HUGE_INTEGERS: [&[u8]; 4] = [
     &[0x7f, 0xff, 0xff, 0xff],
     &[0xff, 0xff, 0xff, 0xff, 0x07],
     &[0xff, 0xff, 0xff, 0xff, 0x0f],
@@ -40,7 +40,7 @@ const HUGE: [&[u8]; 4] = [
 ];
 
 pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Failure> {
-    let mut sender = Sender { test_broker, connection: None, sent: 0, responses: 0 };
+    let mut sender = MutationSender { test_broker, connection: None, sent: 0, responses: 0 };
     let samples = samples().into_iter().chain(malformed_transactions::samples());
     let samples = samples.chain(malformed_configs::samples());
     for (api, versions, sample) in samples.chain(super::groups::SAMPLES) {
@@ -69,11 +69,11 @@ async fn is_responding(test_broker: &TestBroker) -> bool {
 
 /// Sends invalid length prefixes, and incomplete frames.
 async fn frames(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Failure> {
-    let over = i32::try_from(frame::MAX_REQUEST)? + 1;
+    let over_limit = i32::try_from(frame::MAX_REQUEST)? + 1;
     for (what, length) in [
         ("a negative length", -1),
         ("the largest length", i32::MAX),
-        ("a length over the limit", over),
+        ("a length over the limit", over_limit),
     ] {
         let mut client = Client::connect(test_broker.address).await?;
         client.send_raw(&length.to_be_bytes()).await?;
@@ -84,7 +84,7 @@ async fn frames(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Fai
     let mut stalled = Vec::new();
     for _ in 0..100 {
         let mut client = Client::connect(test_broker.address).await?;
-        client.send_raw(&(over - 1).to_be_bytes()).await?;
+        client.send_raw(&(over_limit - 1).to_be_bytes()).await?;
         stalled.push(client);
     }
     checks.that(
@@ -94,19 +94,19 @@ async fn frames(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Fai
     Ok(())
 }
 
-struct Sender<'a> {
+struct MutationSender<'a> {
     test_broker: &'a TestBroker,
     connection: Option<Client>,
     sent: usize,
     responses: usize,
 }
 
-impl Sender<'_> {
+impl MutationSender<'_> {
     /// Sends all mutations of a request. The API key, version and correlation id are not
     /// overwritten, so that the request reaches its handler.
     async fn mutate(&mut self, request: &[u8]) -> Result<(), Failure> {
         for at in 8..request.len() {
-            for huge in HUGE {
+            for huge in HUGE_INTEGERS {
                 let mut bytes = request.to_vec();
                 for (byte, huge) in bytes.iter_mut().skip(at).zip(huge) {
                     *byte = *huge;

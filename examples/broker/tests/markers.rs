@@ -2,7 +2,7 @@
 
 use super::client::{Client, Failure, TestTopic};
 use super::transactional::TransactionalProducer;
-use super::transactions::{fetch_committed, visible};
+use super::transactions::{committed_view, fetch_committed};
 use super::{Checks, TestBroker};
 use kafka_protocol::messages::describe_producers_request::TopicRequest;
 use kafka_protocol::messages::write_txn_markers_request::{
@@ -11,7 +11,7 @@ use kafka_protocol::messages::write_txn_markers_request::{
 use kafka_protocol::messages::{DescribeProducersRequest, WriteTxnMarkersRequest};
 
 /// A producer's id, epoch, last sequence, coordinator epoch and current transaction start offset.
-type Described = (i64, i32, i32, i32, i64);
+type ProducerDescription = (i64, i32, i32, i32, i64);
 
 pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Failure> {
     let mut client = Client::connect(test_broker.address).await?;
@@ -34,7 +34,7 @@ pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
         checks.equal(write(&mut client, marker).await?, vec![expected], what);
     }
     let aborted = Some(vec![(id, 0)]);
-    let found = visible(&fetch_committed(test_broker, &topic).await?);
+    let found = committed_view(&fetch_committed(test_broker, &topic).await?);
     checks.equal(found, Some((5, true, aborted)), "Fetch lists exactly one aborted transaction");
     let found = describe(&mut client, &topic).await?;
     let expected = vec![(id, 0, 1, 7, -1), (unknown, 0, -1, 0, -1)];
@@ -71,11 +71,14 @@ async fn write(client: &mut Client, marker: WritableTxnMarker) -> Result<Vec<i16
     Ok(topics.flat_map(|topic| &topic.partitions).map(|it| it.error_code).collect())
 }
 
-async fn describe(client: &mut Client, topic: &TestTopic) -> Result<Vec<Described>, Failure> {
-    let wanted = TopicRequest::default()
+async fn describe(
+    client: &mut Client,
+    topic: &TestTopic,
+) -> Result<Vec<ProducerDescription>, Failure> {
+    let requested = TopicRequest::default()
         .with_name(topic.name.clone().into())
         .with_partition_indexes(vec![0]);
-    let request = DescribeProducersRequest::default().with_topics(vec![wanted]);
+    let request = DescribeProducersRequest::default().with_topics(vec![requested]);
     let response = client.call(0, &request).await?;
     let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
     let producers = partitions.flat_map(|partition| &partition.active_producers);

@@ -23,7 +23,8 @@ mod versions;
 use crate::args::Args;
 use crate::self_test::client::{self, Failure};
 use crate::self_test::{
-    self, BY_ID, BY_NAME, Checks, TestBroker, fetcher, producers, transactional, transactions,
+    self, Checks, FETCH_VERSION_BY_ID, FETCH_VERSION_BY_NAME, TestBroker, fetcher, producers,
+    transactional, transactions,
 };
 use allocation_counter::measure;
 

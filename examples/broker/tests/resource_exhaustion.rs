@@ -7,13 +7,13 @@ use super::configs::create_with;
 use super::crash::Directory;
 use super::retention::keyed;
 use super::transactional::TransactionalProducer;
-use super::transactions::{fetch_committed, visible};
+use super::transactions::{committed_view, fetch_committed};
 use crate::args::Args;
 use crate::broker::Broker;
 use crate::internal::OFFSETS_TOPIC;
 use crate::records::{self, batch_fields};
 use crate::scheduler;
-use crate::storage::disk::{BLOCK, injection};
+use crate::storage::disk::{DISK_BLOCK_BYTES, injection};
 use kafka_coordination::producer::{Compression, Record, RecordBatch};
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::offset_commit_request::{
@@ -24,6 +24,8 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 use std::fs;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
 
 const MIB: usize = 1 << 20;
 
@@ -31,7 +33,7 @@ fn args_with_data_dir(directory: &Directory) -> Args {
     Args { data_dir: Some(directory.path().to_owned()), ..Args::default() }
 }
 
-fn small() -> Args {
+fn small_memory_args() -> Args {
     Args { memory_bytes: Some(MIB), ..Args::default() }
 }
 
@@ -99,23 +101,24 @@ async fn write_while_failing(successes: usize, failures: usize) {
     let is_produced = client.produce(&topic, 0, batch(&[1], 1).unwrap()).await.unwrap().0 == 0;
     injection::clear();
 
-    let image = directory.crash("acknowledged-image").unwrap();
-    let (test_broker, mut client) = start(args_with_data_dir(&image)).await;
+    let crash_copy = directory.crash("acknowledged-image").unwrap();
+    let (test_broker, mut client) = start(args_with_data_dir(&crash_copy)).await;
     let what = format!("{failures} failures after {successes} file operations");
     assert_eq!(offsets(&mut client, "g").await, [if is_committed { 99 } else { 10 }], "{what}");
     assert_eq!(offsets(&mut client, "keep").await.is_empty(), is_deleted, "{what}");
     // A restart may repeat a marker, so log offsets cannot be compared.
     let read =
         test_broker.broker.topics().partition("t", 0).unwrap().log().read(0..i64::MAX, MIB, true);
-    let (bytes, mut plain) = (read.pieces.concat(), 0);
+    let (bytes, mut non_transactional) = (read.chunks.concat(), 0);
     let mut rest = &bytes[..];
     while let Ok((batch, remaining)) = RecordBatch::read_first(rest) {
-        (plain, rest) = (plain + usize::from(!batch.header().is_transactional), remaining);
+        (non_transactional, rest) =
+            (non_transactional + usize::from(!batch.header().is_transactional), remaining);
     }
-    assert_eq!(plain, usize::from(is_produced), "{what}");
+    assert_eq!(non_transactional, usize::from(is_produced), "{what}");
     if is_aborted {
         let (_, _, aborted) =
-            visible(&fetch_committed(&test_broker, &topic).await.unwrap()).unwrap();
+            committed_view(&fetch_committed(&test_broker, &topic).await.unwrap()).unwrap();
         assert_eq!(aborted, Some(vec![(producer.id, 0)]), "{what}");
     }
 }
@@ -123,11 +126,14 @@ async fn write_while_failing(successes: usize, failures: usize) {
 /// Leaves no disk space but the reserve. Returns the topic whose records were rejected.
 async fn fill_disk(client: &mut Client, directory: &Directory) -> TestTopic {
     let topic = client.create("filler", 1).await.unwrap();
-    assert_eq!(client.produce(&topic, 0, batch(&[1], 16 * BLOCK).unwrap()).await.unwrap().0, 0);
+    assert_eq!(
+        client.produce(&topic, 0, batch(&[1], 16 * DISK_BLOCK_BYTES).unwrap()).await.unwrap().0,
+        0
+    );
     injection::fill_disk(directory.path());
     // Records first use the reserve's excess over all claims, which may be as large as the claims.
     for _ in 0..1_000 {
-        match client.produce(&topic, 0, batch(&[1], BLOCK).unwrap()).await.unwrap().0 {
+        match client.produce(&topic, 0, batch(&[1], DISK_BLOCK_BYTES).unwrap()).await.unwrap().0 {
             0 => {}
             56 => return topic,
             code => panic!("error {code}"),
@@ -141,7 +147,7 @@ async fn a_full_disk_allows_deleting_groups_and_topics_and_then_writing() {
     let directory = Directory::new("reserve-groups").unwrap();
     let (_test_broker, mut client) = start(args_with_data_dir(&directory)).await;
     let topic = client.create("t", 200).await.unwrap();
-    // Each tombstone repeats the group id, so together they exceed the reserve's `BASE`.
+    // Each tombstone repeats the group id, so together they exceed `BASE_RESERVE_BYTES`.
     let id = "g".repeat(500);
     assert!(commit(&mut client, &id, &topic, 200, 1).await);
     let filler = fill_disk(&mut client, &directory).await;
@@ -150,11 +156,14 @@ async fn a_full_disk_allows_deleting_groups_and_topics_and_then_writing() {
     assert!(delete(&mut client, &id).await);
     assert!(commit(&mut client, "new", &topic, 10, 2).await);
     super::topics::delete(&mut client, &filler).await.unwrap();
-    assert_eq!(client.produce(&topic, 0, batch(&[1], BLOCK).unwrap()).await.unwrap(), (0, 0));
+    assert_eq!(
+        client.produce(&topic, 0, batch(&[1], DISK_BLOCK_BYTES).unwrap()).await.unwrap(),
+        (0, 0)
+    );
     injection::clear();
 
-    let image = directory.crash("reserve-groups-image").unwrap();
-    let (test_broker, mut client) = start(args_with_data_dir(&image)).await;
+    let crash_copy = directory.crash("reserve-groups-image").unwrap();
+    let (test_broker, mut client) = start(args_with_data_dir(&crash_copy)).await;
     assert!(offsets(&mut client, &id).await.is_empty());
     assert_eq!(offsets(&mut client, "new").await, [2; 10]);
     assert!(test_broker.broker.topics().by_name("filler").is_none());
@@ -167,7 +176,7 @@ async fn a_full_disk_allows_deleting_records_everywhere_and_then_ending_a_transa
     let (test_broker, mut client) = start(args_with_data_dir(&directory)).await;
     let topic = client.create("t", PARTITIONS).await.unwrap();
     for partition in 0..PARTITIONS {
-        let records = batch(&[1, 2], BLOCK).unwrap();
+        let records = batch(&[1, 2], DISK_BLOCK_BYTES).unwrap();
         assert_eq!(client.produce(&topic, partition, records).await.unwrap().0, 0);
     }
     let open = client.create("open", 1).await.unwrap();
@@ -187,16 +196,19 @@ async fn a_full_disk_allows_deleting_records_everywhere_and_then_ending_a_transa
     // This frees no segment.
     delete_before(1);
     assert_eq!(producer.end(false).await.unwrap(), 0);
-    let found = visible(&fetch_committed(&test_broker, &open).await.unwrap());
+    let found = committed_view(&fetch_committed(&test_broker, &open).await.unwrap());
     assert_eq!(found, Some((3, true, Some(vec![(producer.id, 0)]))));
     delete_before(2);
-    assert_eq!(client.produce(&topic, 0, batch(&[1], BLOCK).unwrap()).await.unwrap(), (0, 2));
+    assert_eq!(
+        client.produce(&topic, 0, batch(&[1], DISK_BLOCK_BYTES).unwrap()).await.unwrap(),
+        (0, 2)
+    );
     injection::clear();
 }
 
 #[tokio::test]
 async fn a_full_disk_allows_compaction() {
-    const KEY: usize = 5 * BLOCK;
+    const KEY: usize = 5 * DISK_BLOCK_BYTES;
     let directory = Directory::new("reserve-compaction").unwrap();
     let (test_broker, mut client) = start(args_with_data_dir(&directory)).await;
     let configs = [("cleanup.policy", "compact"), ("segment.ms", "1")];
@@ -210,13 +222,16 @@ async fn a_full_disk_allows_compaction() {
 
     scheduler::compact_logs(&test_broker.broker.topics());
     assert_eq!(test_broker.broker.topics().partition("t", 0).unwrap().log().size() / KEY, 11);
-    assert_eq!(client.produce(&filler, 0, batch(&[1], BLOCK).unwrap()).await.unwrap().0, 0);
+    assert_eq!(
+        client.produce(&filler, 0, batch(&[1], DISK_BLOCK_BYTES).unwrap()).await.unwrap().0,
+        0
+    );
     injection::clear();
 }
 
 #[tokio::test]
 async fn a_broker_at_its_group_memory_limit_keeps_serving_and_recovers() {
-    let (test_broker, mut client) = start(small()).await;
+    let (test_broker, mut client) = start(small_memory_args()).await;
     let topic = client.create("t", 10).await.unwrap();
     let mut producer =
         TransactionalProducer::init(test_broker.address, "id", 60_000).await.unwrap();
@@ -242,7 +257,7 @@ async fn a_broker_at_its_group_memory_limit_keeps_serving_and_recovers() {
 
 #[tokio::test]
 async fn unread_responses_do_not_block_other_clients() {
-    let (test_broker, mut client) = start(small()).await;
+    let (test_broker, mut client) = start(small_memory_args()).await;
     let topic = client.create("t", 500).await.unwrap();
     assert!(commit(&mut client, "g", &topic, 500, 1).await);
     let request = encode(7, 1, &fetch_all("g")).unwrap();
@@ -255,14 +270,29 @@ async fn unread_responses_do_not_block_other_clients() {
         }
         idle.push(client);
     }
-    while test_broker.broker.stats.broken_connections.value() == 0 {
-        assert_eq!(offsets(&mut client, "g").await.len(), 500);
-    }
+    let Broker { limits, network, stats, .. } = &*test_broker.broker;
+    let read = async {
+        while stats.broken_connections.value() == 0 {
+            assert_eq!(offsets(&mut client, "g").await.len(), 500);
+        }
+    };
+    let watch = async {
+        let mut peak = 0_usize;
+        while stats.broken_connections.value() == 0 {
+            peak = peak.max(network.responses.used());
+            sleep(Duration::from_millis(5)).await;
+        }
+        peak
+    };
+    let finished = timeout(Duration::from_secs(60), async { tokio::join!(read, watch).1 }).await;
+    let peak = finished.expect("a client that does not read is disconnected");
+    // The pool holds two responses, and not one for each connection.
+    assert!((500 * 4_000..=limits.pool).contains(&peak), "{peak} bytes");
 }
 
 #[tokio::test]
 async fn requests_and_topics_over_the_memory_limit_are_rejected() {
-    let (_test_broker, mut client) = start(small()).await;
+    let (_test_broker, mut client) = start(small_memory_args()).await;
     assert!(client.create("wide", 10_000).await.unwrap_err().to_string().ends_with("error 44"));
     let names =
         MetadataRequest::default().with_topics(Some(vec![MetadataRequestTopic::default(); 50_000]));
@@ -275,19 +305,19 @@ async fn logs_missing_from_the_journal_are_reported_and_kept() {
     let (_test_broker, mut client) = start(args_with_data_dir(&directory)).await;
     let topic = client.create("last", 1).await.unwrap();
     client.produce(&topic, 0, batch(&[1], 1).unwrap()).await.unwrap();
-    let image = directory.crash("journal-image").unwrap();
-    let path = image.path().join("metadata.journal");
+    let crash_copy = directory.crash("journal-image").unwrap();
+    let path = crash_copy.path().join("metadata.journal");
     let whole = fs::read_to_string(&path).unwrap();
     let last_line = whole.trim_end().rfind('\n').unwrap() + 1;
     let changed = whole.replace("\"partitions\":1", "\"partitions\":2");
     for string in [&whole[..last_line], &whole[..last_line + 20], &changed, ""] {
         fs::write(&path, string).unwrap();
-        let before = image.contents();
-        let error = Broker::new(args_with_data_dir(&image)).map(drop).unwrap_err().to_string();
-        assert!(error.contains("metadata.journal") && image.contents() == before, "{error}");
+        let before = crash_copy.contents();
+        let error = Broker::new(args_with_data_dir(&crash_copy)).map(drop).unwrap_err().to_string();
+        assert!(error.contains("metadata.journal") && crash_copy.contents() == before, "{error}");
     }
     fs::write(&path, whole.trim_end()).unwrap();
-    let topics = Broker::new(args_with_data_dir(&image)).unwrap().topics();
+    let topics = Broker::new(args_with_data_dir(&crash_copy)).unwrap().topics();
     assert_eq!(topics.partition("last", 0).unwrap().log().end(), 1);
 }
 
@@ -298,22 +328,22 @@ async fn compressed_batches_in_the_offsets_topic_are_loaded() {
     let topic = client.create("t", 1).await.unwrap();
     assert!(commit(&mut client, "g", &topic, 1, 10).await);
     let id = test_broker.broker.topics().by_name(OFFSETS_TOPIC).unwrap().id;
-    let image = directory.crash("compressed-image").unwrap();
-    let path = image.path().join(format!("topics/{id}/0/00000000000000000000.log"));
-    let plain = fs::read(&path).unwrap();
-    let batch = RecordBatch::read(&plain).unwrap();
-    let copy = |record: &Record<'_>, out: &mut Vec<u8>| records::put(out, record, 0, 0);
+    let crash_copy = directory.crash("compressed-image").unwrap();
+    let path = crash_copy.path().join(format!("topics/{id}/0/00000000000000000000.log"));
+    let uncompressed = fs::read(&path).unwrap();
+    let batch = RecordBatch::read(&uncompressed).unwrap();
+    let copy = |record: &Record<'_>, out: &mut Vec<u8>| records::put_record(out, record, 0, 0);
     let mut compressed = records::rewrite(&batch, Compression::Gzip, MIB, copy).unwrap();
     batch_fields::set_length_and_crc(&mut compressed);
     fs::write(&path, compressed).unwrap();
-    assert_eq!(offsets(&mut start(args_with_data_dir(&image)).await.1, "g").await, [10]);
+    assert_eq!(offsets(&mut start(args_with_data_dir(&crash_copy)).await.1, "g").await, [10]);
 }
 
 /// Each `__transaction_state` record lists all partitions added so far. The records total twice
 /// that log's memory limit.
 #[tokio::test]
 async fn a_transaction_that_adds_many_partitions_one_by_one_commits() {
-    let (test_broker, mut client) = start(small()).await;
+    let (test_broker, mut client) = start(small_memory_args()).await;
     let topic = client.create("t", 1_500).await.unwrap();
     let mut producer =
         TransactionalProducer::init(test_broker.address, "id", 600_000).await.unwrap();

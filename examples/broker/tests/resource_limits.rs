@@ -3,7 +3,7 @@
 
 use super::client::{Client, Failure, batch, encode, produce};
 use super::fetcher::Fetcher;
-use super::{BY_ID, BY_NAME, Checks, TestBroker};
+use super::{Checks, FETCH_VERSION_BY_ID, FETCH_VERSION_BY_NAME, TestBroker};
 use kafka_coordination::TopicId;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::produce_request::PartitionProduceData;
@@ -52,10 +52,10 @@ async fn produce_and_disconnect(
 async fn repeated_names(checks: &mut Checks, client: &mut Client) -> Result<(), Failure> {
     let topic = client.create("repeated", 100).await?;
     for (version, id) in [(10, TopicId::ZERO), (13, TopicId::ZERO), (13, topic.id)] {
-        let wanted = MetadataRequestTopic::default()
+        let requested = MetadataRequestTopic::default()
             .with_name(Some(topic.name.clone().into()))
             .with_topic_id(id.into());
-        let request = MetadataRequest::default().with_topics(Some(vec![wanted; 1_000]));
+        let request = MetadataRequest::default().with_topics(Some(vec![requested; 1_000]));
         let response = client.call(version, &request).await?;
         checks.equal(
             response.topics.len(),
@@ -69,7 +69,7 @@ async fn repeated_names(checks: &mut Checks, client: &mut Client) -> Result<(), 
 /// Oversized topic names are rejected, since a fetch session would retain them.
 async fn long_names(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Failure> {
     let before = test_broker.broker.state_stats().sessions;
-    let mut fetcher = Fetcher::connect(test_broker.address, BY_NAME).await?;
+    let mut fetcher = Fetcher::connect(test_broker.address, FETCH_VERSION_BY_NAME).await?;
     for (len, error) in [(249, 0), (250, 42), (32_767, 42)] {
         let name = StrBytes::from_string("n".repeat(len));
         let topic = super::client::TestTopic { id: TopicId::ZERO, name };
@@ -120,7 +120,7 @@ async fn deleted_topics(
         let before = test_broker.broker.stats.partitions_read.value();
         let (address, empty) = (test_broker.address, empty.clone());
         waiting.push(tokio::spawn(async move {
-            let mut fetcher = Fetcher::connect(address, BY_ID).await?;
+            let mut fetcher = Fetcher::connect(address, FETCH_VERSION_BY_ID).await?;
             fetcher.max_wait_ms = i32::MAX;
             fetcher.fetch(&[(&empty, 0, 0)]).await
         }));

@@ -4,7 +4,7 @@ use super::client::{Client, Failure, TestTopic};
 use super::crash::Directory;
 use super::producers::{new_producer, nth_batch};
 use super::transactional::TransactionalProducer;
-use super::transactions::{fetch_committed, visible};
+use super::transactions::{committed_view, fetch_committed};
 use super::{Checks, TestBroker};
 use crate::args::Args;
 use crate::internal::TRANSACTION_STATE_TOPIC;
@@ -59,8 +59,8 @@ async fn intact_files(
     topic: &TestTopic,
     id: i64,
 ) -> Result<(), Failure> {
-    let image = directory.crash("whole")?;
-    let (test_broker, server) = start(&image).await?;
+    let crash_copy = directory.crash("whole")?;
+    let (test_broker, server) = start(&crash_copy).await?;
     let mut client = Client::connect(test_broker.address).await?;
     let recovery = &test_broker.broker.stats.recovery;
     checks.equal(recovery.snapshots_loaded.value(), 1, "a snapshot is loaded");
@@ -93,11 +93,11 @@ async fn torn_write(
     id: i64,
 ) -> Result<(), Failure> {
     for cut in [1, 30, 70] {
-        let image = directory.crash("torn")?;
-        let last = image.files("log")?.pop().ok_or("no log")?;
+        let crash_copy = directory.crash("torn")?;
+        let last = crash_copy.files("log")?.pop().ok_or("no log")?;
         let len = fs::metadata(&last)?.len();
         OpenOptions::new().write(true).open(&last)?.set_len(len - cut)?;
-        let (test_broker, server) = start(&image).await?;
+        let (test_broker, server) = start(&crash_copy).await?;
         let mut client = Client::connect(test_broker.address).await?;
         let found = test_broker.broker.stats.recovery.truncated_bytes.value();
         checks.that(found > 0, format_args!("a batch that lacks {cut} bytes is truncated"));
@@ -118,11 +118,11 @@ async fn corrupt_snapshots(
     topic: &TestTopic,
     id: i64,
 ) -> Result<(), Failure> {
-    let image = directory.crash("damaged")?;
-    for snapshot in image.files("snapshot")? {
+    let crash_copy = directory.crash("damaged")?;
+    for snapshot in crash_copy.files("snapshot")? {
         fs::write(snapshot, b"no snapshot")?;
     }
-    let (test_broker, server) = start(&image).await?;
+    let (test_broker, server) = start(&crash_copy).await?;
     let mut client = Client::connect(test_broker.address).await?;
     let recovery = &test_broker.broker.stats.recovery;
     checks.equal(recovery.snapshots_loaded.value(), 0, "no damaged snapshot is loaded");
@@ -152,7 +152,7 @@ async fn transactions(
     let broker = &test_broker.broker;
 
     let (test_broker, server) = start(&open).await?;
-    let found = visible(&fetch_committed(&test_broker, &topic).await?);
+    let found = committed_view(&fetch_committed(&test_broker, &topic).await?);
     let before = Some((3, true, Some(vec![(id, 0)])));
     checks.equal(found, before, "the aborted and the ongoing transaction are restored");
     producer.reconnect(test_broker.address).await?;
@@ -162,24 +162,24 @@ async fn transactions(
     checks.equal(producer.end(true).await?, 0, "the producer commits");
     let after = Some((6, true, Some(vec![(id, 0)])));
     checks.equal(
-        visible(&fetch_committed(&test_broker, &topic).await?),
+        committed_view(&fetch_committed(&test_broker, &topic).await?),
         after.clone(),
         "read_committed consumers see the commit",
     );
     server.abort();
 
     // The state is `PrepareCommit`: neither the marker nor `CompleteCommit` was written.
-    let image = directory.crash("undone")?;
+    let crash_copy = directory.crash("undone")?;
     let topics = broker.topics();
     let states = topics.by_name(TRANSACTION_STATE_TOPIC).ok_or("no log of transactions")?;
     for id in [topic.id, states.id] {
         let of_topic = |path: &PathBuf| path.to_string_lossy().contains(&id.to_string());
-        let log = image.files("log")?.into_iter().rfind(of_topic).ok_or("no log")?;
+        let log = crash_copy.files("log")?.into_iter().rfind(of_topic).ok_or("no log")?;
         truncate_last_batch(&log)?;
     }
-    for image in [image, decided] {
-        let (test_broker, server) = start(&image).await?;
-        let found = visible(&fetch_committed(&test_broker, &topic).await?);
+    for crash_copy in [crash_copy, decided] {
+        let (test_broker, server) = start(&crash_copy).await?;
+        let found = committed_view(&fetch_committed(&test_broker, &topic).await?);
         checks.equal(found, after.clone(), "a prepared commit is completed after a restart");
         server.abort();
     }

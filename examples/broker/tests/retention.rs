@@ -3,7 +3,7 @@
 use super::client::{Client, Failure, TestTopic, batch};
 use super::configs::create_with;
 use super::fetcher::Fetcher;
-use super::{BY_ID, Checks, TestBroker};
+use super::{Checks, FETCH_VERSION_BY_ID, TestBroker};
 use crate::scheduler;
 use bytes::Bytes;
 use kafka_coordination::Timestamp;
@@ -35,14 +35,14 @@ pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
 /// The offsets and keys of all records in partition 0.
 async fn keys(client: &mut Client, topic: &TestTopic) -> Result<Vec<(i64, Vec<u8>)>, Failure> {
     let partition = FetchPartition::default().with_partition_max_bytes(1 << 20);
-    let wanted = FetchTopic::default()
+    let requested = FetchTopic::default()
         .with_topic(topic.name.clone().into())
         .with_partitions(vec![partition]);
     let request = FetchRequest::default()
         .with_replica_id((-1).into())
         .with_max_bytes(1 << 20)
         .with_session_epoch(-1)
-        .with_topics(vec![wanted]);
+        .with_topics(vec![requested]);
     let response = client.call(12, &request).await?;
     let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
     let mut found = Vec::new();
@@ -100,7 +100,7 @@ async fn time_based_retention(
     let topic = create_with(client, "expired", &[("retention.ms", "60000")]).await?;
     client.produce(&topic, 0, keyed(b"old", 1)?).await?;
     scheduler::enforce_retention(&test_broker.broker.topics());
-    let mut fetcher = Fetcher::connect(test_broker.address, BY_ID).await?;
+    let mut fetcher = Fetcher::connect(test_broker.address, FETCH_VERSION_BY_ID).await?;
     let reply = fetcher.fetch(&[(&topic, 0, 0)]).await?;
     checks.equal(reply.errors(), vec![(0, OUT_OF_RANGE)], "records are deleted after retention.ms");
     let reply = client.produce(&topic, 0, keyed(b"old", 1)?).await?;
@@ -116,10 +116,10 @@ async fn delete(
     offset: i64,
 ) -> Result<(i16, i64), Failure> {
     let partition = DeleteRecordsPartition::default().with_offset(offset);
-    let wanted = DeleteRecordsTopic::default()
+    let requested = DeleteRecordsTopic::default()
         .with_name(topic.name.clone().into())
         .with_partitions(vec![partition]);
-    let request = DeleteRecordsRequest::default().with_topics(vec![wanted]);
+    let request = DeleteRecordsRequest::default().with_topics(vec![requested]);
     let response = client.call(version, &request).await?;
     let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
     let reply = partitions.next().ok_or("the response has no partition")?;
@@ -137,7 +137,7 @@ async fn delete_records(checks: &mut Checks, client: &mut Client) -> Result<(), 
         let what = format_args!("DeleteRecords {version} deletes up to {offset}");
         checks.equal(reply, (0, start), what);
     }
-    let mut fetcher = Fetcher::connect(client.address()?, BY_ID).await?;
+    let mut fetcher = Fetcher::connect(client.address()?, FETCH_VERSION_BY_ID).await?;
     for (offset, error, is_there) in [(2, OUT_OF_RANGE, false), (3, 0, true)] {
         let reply = fetcher.fetch(&[(&topic, 0, offset)]).await?;
         let found = (reply.errors(), reply.with_records() == [0]);
@@ -163,11 +163,11 @@ async fn describe_log_dirs(checks: &mut Checks, client: &mut Client) -> Result<(
     let records = keyed(b"key", 1)?;
     client.produce(&topic, 1, records.clone()).await?;
     let size = i64::try_from(records.len())?;
-    let wanted = DescribableLogDirTopic::default()
+    let requested = DescribableLogDirTopic::default()
         .with_topic(topic.name.clone().into())
         // Partition 2 does not exist.
         .with_partitions(vec![0, 1, 2]);
-    let one = DescribeLogDirsRequest::default().with_topics(Some(vec![wanted]));
+    let one = DescribeLogDirsRequest::default().with_topics(Some(vec![requested]));
     let all = DescribeLogDirsRequest::default().with_topics(None);
     for version in 1..=4 {
         for request in [&one, &all] {

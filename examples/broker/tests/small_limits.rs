@@ -2,7 +2,7 @@
 
 use super::client::{Client, Failure, batch};
 use super::fetcher::Fetcher;
-use super::{BY_ID, Checks, TestBroker};
+use super::{Checks, FETCH_VERSION_BY_ID, TestBroker};
 use crate::args::Args;
 use kafka_coordination::fetch::FetchMetadata;
 use kafka_protocol::messages::MetadataRequest;
@@ -19,9 +19,9 @@ pub(super) async fn check(checks: &mut Checks) -> Result<(), Failure> {
         Args { sessions: 1, retention_bytes: Some(2_500), auto_create: false, ..Args::default() };
     let (test_broker, server) = TestBroker::start(args).await?;
     let mut client = Client::connect(test_broker.address).await?;
-    let wanted =
+    let requested =
         MetadataRequestTopic::default().with_name(Some(StrBytes::from_static_str("small").into()));
-    let request = MetadataRequest::default().with_topics(Some(vec![wanted]));
+    let request = MetadataRequest::default().with_topics(Some(vec![requested]));
     let response = client.call(13, &request).await?;
     let code = response.topics.first().map(|topic| topic.error_code);
     checks.equal(code, Some(3), "without auto-creation a missing topic stays missing");
@@ -38,7 +38,7 @@ async fn retention(
     client: &mut Client,
 ) -> Result<(), Failure> {
     let topic = client.create("kept", 1).await?;
-    let mut fetcher = Fetcher::connect(test_broker.address, BY_ID).await?;
+    let mut fetcher = Fetcher::connect(test_broker.address, FETCH_VERSION_BY_ID).await?;
     fetcher.fetch(&[(&topic, 0, 0)]).await?;
     for _ in 0..5 {
         client.produce(&topic, 0, batch(&[1], 1_000)?).await?;
@@ -59,22 +59,22 @@ async fn eviction(
     client: &mut Client,
 ) -> Result<(), Failure> {
     let topic = client.create("contested", 1).await?;
-    let wanted = [(&topic, 0, 0)];
-    let mut consumer = Fetcher::connect(test_broker.address, BY_ID).await?;
-    let mut follower = Fetcher::connect(test_broker.address, BY_ID).await?;
-    consumer.fetch(&wanted).await?;
+    let requested = [(&topic, 0, 0)];
+    let mut consumer = Fetcher::connect(test_broker.address, FETCH_VERSION_BY_ID).await?;
+    let mut follower = Fetcher::connect(test_broker.address, FETCH_VERSION_BY_ID).await?;
+    consumer.fetch(&requested).await?;
     consumer.max_wait_ms = i32::MAX;
     follower.replica_id = 2;
     let (left, taken) = tokio::join!(timeout(TIMEOUT, consumer.fetch(&[])), async {
         sleep(Duration::from_millis(200)).await;
-        follower.fetch(&wanted).await
+        follower.fetch(&requested).await
     });
     checks.that(taken?.session_id > 0, "a follower's session evicts a consumer's");
     let left = left.map_err(|_| "the consumer's fetch waits for ever")??;
     checks.that(left.partitions.is_empty(), "the consumer's delayed fetch completes at once");
     checks.equal(consumer.fetch(&[]).await?.error, 70, "the evicted session is not found");
     consumer.max_wait_ms = 0;
-    let reply = consumer.fetch_with_metadata(FetchMetadata::INITIAL, &wanted, &[]).await?;
+    let reply = consumer.fetch_with_metadata(FetchMetadata::INITIAL, &requested, &[]).await?;
     let ok = reply.error == 0 && reply.session_id == 0 && reply.indexes() == [0];
     checks.that(ok, "a consumer is served without a session while the cache is full");
     Ok(())

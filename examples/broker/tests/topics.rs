@@ -2,7 +2,7 @@
 
 use super::client::{Client, Failure, TestTopic, batch};
 use super::fetcher::Fetcher;
-use super::{BY_ID, BY_NAME, Checks, TestBroker};
+use super::{Checks, FETCH_VERSION_BY_ID, FETCH_VERSION_BY_NAME, TestBroker};
 use crate::config::ConfigOverrides;
 use kafka_coordination::{ErrorCode, TopicId};
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
@@ -36,8 +36,8 @@ async fn administration(checks: &mut Checks, client: &mut Client) -> Result<(), 
             format_args!("{what} is rejected"),
         );
     }
-    let wanted = MetadataRequestTopic::default().with_name(None).with_topic_id(topic.id.into());
-    let by_id = MetadataRequest::default().with_topics(Some(vec![wanted]));
+    let requested = MetadataRequestTopic::default().with_name(None).with_topic_id(topic.id.into());
+    let by_id = MetadataRequest::default().with_topics(Some(vec![requested]));
     let response = client.call(13, &by_id).await?;
     let found = response.topics.first().ok_or("no topic")?;
     let ok = found.name.as_deref() == Some(&topic.name) && found.partitions.len() == 2;
@@ -58,9 +58,9 @@ async fn administration(checks: &mut Checks, client: &mut Client) -> Result<(), 
     );
 
     let auto = StrBytes::from_static_str("auto");
-    let wanted = MetadataRequestTopic::default().with_name(Some(auto.into()));
+    let requested = MetadataRequestTopic::default().with_name(Some(auto.into()));
     let request = MetadataRequest::default()
-        .with_topics(Some(vec![wanted]))
+        .with_topics(Some(vec![requested]))
         .with_allow_auto_topic_creation(false);
     for (may_create, expected) in [(false, 3), (true, 0)] {
         let request = request.clone().with_allow_auto_topic_creation(may_create);
@@ -82,7 +82,7 @@ async fn created_after_fetch(
     client: &mut Client,
 ) -> Result<(), Failure> {
     let topic = TestTopic { id: TopicId::ZERO, name: StrBytes::from_static_str("late") };
-    let mut fetcher = Fetcher::connect(test_broker.address, BY_NAME).await?;
+    let mut fetcher = Fetcher::connect(test_broker.address, FETCH_VERSION_BY_NAME).await?;
     for round in ["first", "second"] {
         let response = fetcher.fetch(&[(&topic, 0, 0)]).await?;
         checks.equal(
@@ -106,12 +106,12 @@ async fn unresolved(
 ) -> Result<(), Failure> {
     let topic =
         TestTopic { id: TopicId::from_u128(0xfeed), name: StrBytes::from_static_str("unresolved") };
-    let mut fetcher = Fetcher::connect(test_broker.address, BY_ID).await?;
+    let mut fetcher = Fetcher::connect(test_broker.address, FETCH_VERSION_BY_ID).await?;
     let response = fetcher.fetch(&[(&topic, 0, 0)]).await?;
     let ok = response.error == 0 && response.session_id > 0 && response.errors() == [(0, 100)];
     checks.that(ok, "an unknown topic id gets 100, in a session");
     checks.equal(fetcher.fetch(&[]).await?.errors(), vec![(0, 100)], "and again");
-    let created = test_broker.broker.source.local().unwrap().create_topic_as(
+    let created = test_broker.broker.metadata_source.local().unwrap().create_topic_as(
         topic.id,
         &topic.name,
         1,
@@ -132,7 +132,7 @@ async fn recreated_by_id(
     let old = client.create("again", 1).await?;
     let other = client.create("stays", 1).await?;
     client.produce(&old, 0, batch(&[1], 1)?).await?;
-    let mut fetcher = Fetcher::connect(test_broker.address, BY_ID).await?;
+    let mut fetcher = Fetcher::connect(test_broker.address, FETCH_VERSION_BY_ID).await?;
     fetcher.fetch(&[(&old, 0, 1), (&other, 0, 0)]).await?;
     fetcher.max_wait_ms = 10_000;
     let started = Instant::now();
@@ -171,7 +171,7 @@ async fn recreated_by_name(
     client: &mut Client,
 ) -> Result<(), Failure> {
     let topic = client.create("again-by-name", 1).await?;
-    let mut fetcher = Fetcher::connect(test_broker.address, BY_NAME).await?;
+    let mut fetcher = Fetcher::connect(test_broker.address, FETCH_VERSION_BY_NAME).await?;
     fetcher.fetch(&[(&topic, 0, 0)]).await?;
     delete(client, &topic).await?;
     checks.equal(
@@ -195,15 +195,15 @@ async fn partitions_added(
     client: &mut Client,
 ) -> Result<(), Failure> {
     let topic = client.create("grown", 1).await?;
-    let mut fetcher = Fetcher::connect(test_broker.address, BY_ID).await?;
+    let mut fetcher = Fetcher::connect(test_broker.address, FETCH_VERSION_BY_ID).await?;
     let response = fetcher.fetch(&[(&topic, 0, 0), (&topic, 1, 0)]).await?;
     checks.equal(response.errors(), vec![(0, 0), (1, 3)], "a missing partition gets 3");
     for (count, expected) in [(1, 37), (2, 0)] {
-        let wanted = CreatePartitionsTopic::default()
+        let requested = CreatePartitionsTopic::default()
             .with_name(topic.name.clone().into())
             .with_count(count)
             .with_assignments(None);
-        let request = CreatePartitionsRequest::default().with_topics(vec![wanted]);
+        let request = CreatePartitionsRequest::default().with_topics(vec![requested]);
         let response = client.call(3, &request).await?;
         let code = response.results.first().map(|result| result.error_code);
         checks.equal(code, Some(expected), format_args!("CreatePartitions to {count}"));
@@ -213,8 +213,8 @@ async fn partitions_added(
 }
 
 pub(super) async fn delete(client: &mut Client, topic: &TestTopic) -> Result<(), Failure> {
-    let wanted = DeleteTopicState::default().with_name(None).with_topic_id(topic.id.into());
-    let request = DeleteTopicsRequest::default().with_topics(vec![wanted]);
+    let requested = DeleteTopicState::default().with_name(None).with_topic_id(topic.id.into());
+    let request = DeleteTopicsRequest::default().with_topics(vec![requested]);
     let response = client.call(6, &request).await?;
     match response.responses.first() {
         Some(deleted) if deleted.error_code == 0 => Ok(()),

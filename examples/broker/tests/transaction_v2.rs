@@ -3,7 +3,7 @@
 
 use super::client::{Client, Failure, TestTopic};
 use super::transactional::TransactionalProducer;
-use super::transactions::{fetch_committed, visible};
+use super::transactions::{committed_view, fetch_committed};
 use super::{Checks, TestBroker};
 use kafka_protocol::messages::add_partitions_to_txn_request::{
     AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
@@ -43,7 +43,7 @@ pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
     checks.equal(producer.epoch, 2, "and bumps the epoch");
     producer.write(&topic, 0).await?;
     checks.equal(producer.end(false).await?, 0, "the next transaction is aborted");
-    let found = visible(&fetch_committed(test_broker, &topic).await?);
+    let found = committed_view(&fetch_committed(test_broker, &topic).await?);
     checks.equal(
         found,
         Some((6, true, Some(vec![(id, 3)]))),
@@ -138,8 +138,8 @@ async fn list_transactions(checks: &mut Checks, client: &mut Client) -> Result<(
         [("epo.*", 0, 1), ("epo", 0, 0), ("(", 128, 0), ("e)|(b", 128, 0)]
     {
         let pattern = StrBytes::from_static_str(pattern);
-        let wanted = all.clone().with_transactional_id_pattern(Some(pattern.clone()));
-        let response = client.call(2, &wanted).await?;
+        let requested = all.clone().with_transactional_id_pattern(Some(pattern.clone()));
+        let response = client.call(2, &requested).await?;
         let found = (response.error_code, response.transaction_states.len());
         checks.equal(
             found,

@@ -1,6 +1,6 @@
 //! Checks that each acknowledged record is in the log, once and in order.
 
-use super::writer::Log;
+use super::writer::WriterHistory;
 use crate::client::{Client, Failure};
 use crate::node::METADATA_TOPIC;
 use kafka_coordination::kraft::format::Address;
@@ -18,10 +18,13 @@ const VERSION: i16 = 12;
 const FETCH_MAX_BYTES: i32 = 4 << 20;
 
 /// Reads the writers' records from a node, and returns them if they pass the check.
-pub(crate) async fn records(node: &Address, logs: &[Log]) -> Result<Vec<String>, Failure> {
+pub(crate) async fn records(
+    node: &Address,
+    histories: &[WriterHistory],
+) -> Result<Vec<String>, Failure> {
     let mut records = read(node).await?;
-    records.retain(|record| logs.iter().any(|log| record.starts_with(&log.prefix)));
-    check(&records, logs)?;
+    records.retain(|record| histories.iter().any(|history| record.starts_with(&history.prefix)));
+    check(&records, histories)?;
     Ok(records)
 }
 
@@ -67,8 +70,8 @@ async fn fetch(client: &mut Client, offset: usize) -> Result<PartitionData, Fail
 
 /// Checks that each writer's records are in order and not duplicated, and that no acknowledged
 /// record is missing.
-fn check(records: &[String], logs: &[Log]) -> Result<(), String> {
-    for Log { prefix, acknowledged } in logs {
+fn check(records: &[String], histories: &[WriterHistory]) -> Result<(), String> {
+    for WriterHistory { prefix, acknowledged } in histories {
         let numbers = records.iter().filter_map(|record| record.strip_prefix(prefix.as_str()));
         let mut missing = acknowledged.iter().peekable();
         let mut last = None;
@@ -90,13 +93,13 @@ fn check(records: &[String], logs: &[Log]) -> Result<(), String> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Log, check};
+    use super::{WriterHistory, check};
 
     /// Whether these records pass the check, if records 1, 2 and 4 were acknowledged.
     fn passes(records: &[&str]) -> bool {
-        let log = Log { prefix: "run/".to_owned(), acknowledged: vec![1, 2, 4] };
+        let history = WriterHistory { prefix: "run/".to_owned(), acknowledged: vec![1, 2, 4] };
         let records: Vec<_> = records.iter().map(|record| (*record).to_owned()).collect();
-        check(&records, &[log]).is_ok()
+        check(&records, &[history]).is_ok()
     }
 
     #[test]

@@ -10,7 +10,7 @@ use kafka_coordination::kraft::format::{Address, BootstrapServers};
 use kafka_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
-use writer::{Log, Run};
+use writer::{LoadRun, WriterHistory};
 
 /// Concurrent writers, each with one request in flight.
 pub(crate) const WRITERS: usize = 4;
@@ -22,14 +22,14 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The version of `DescribeCluster`, and the endpoint type of controllers.
-const DESCRIBE_CLUSTER: i16 = 1;
-const CONTROLLER: i8 = 2;
+const DESCRIBE_CLUSTER_VERSION: i16 = 1;
+const CONTROLLER_ENDPOINT_TYPE: i8 = 2;
 
 /// Appends the records and checks them. Returns whether the check has passed.
 pub(crate) async fn run(nodes: &BootstrapServers, records: u64) -> Result<bool, Failure> {
     let nodes: Vec<Address> = nodes.iter().map(|(_, address)| address.clone()).collect();
     let start = Instant::now();
-    let run = Run::start(nodes.clone(), SystemRandom::new().next_u64(), WRITERS);
+    let run = LoadRun::start(nodes.clone(), SystemRandom::new().next_u64(), WRITERS);
     let (mut last, mut since) = (0, Instant::now());
     while last < records && since.elapsed() < STALL_TIMEOUT {
         sleep(Duration::from_millis(50)).await;
@@ -38,15 +38,15 @@ pub(crate) async fn run(nodes: &BootstrapServers, records: u64) -> Result<bool, 
             (last, since) = (acknowledged, Instant::now());
         }
     }
-    let logs = run.stop().await;
-    let acknowledged: usize = logs.iter().map(|log| log.acknowledged.len()).sum();
+    let histories = run.stop().await;
+    let acknowledged: usize = histories.iter().map(|history| history.acknowledged.len()).sum();
     let seconds = start.elapsed().as_secs_f64();
     print_line(&format!("{acknowledged} records acknowledged in {seconds:.1} s"));
     if last < records {
         print_line(&format!("FAILED  nothing was acknowledged for {} s", STALL_TIMEOUT.as_secs()));
         return Ok(false);
     }
-    match check_nodes(&nodes, &logs, CATCH_UP_TIMEOUT).await {
+    match check_nodes(&nodes, &histories, CATCH_UP_TIMEOUT).await {
         Ok(found) => {
             let nodes = nodes.len();
             print_line(&format!(
@@ -65,23 +65,23 @@ pub(crate) async fn run(nodes: &BootstrapServers, records: u64) -> Result<bool, 
 /// of records of the run.
 pub(crate) async fn check_nodes(
     nodes: &[Address],
-    logs: &[Log],
+    histories: &[WriterHistory],
     time: Duration,
 ) -> Result<usize, Failure> {
     let start = Instant::now();
     loop {
-        match check_once(nodes, logs).await {
+        match check_once(nodes, histories).await {
             Err(_) if start.elapsed() < time => sleep(Duration::from_millis(100)).await,
             outcome => return outcome,
         }
     }
 }
 
-async fn check_once(nodes: &[Address], logs: &[Log]) -> Result<usize, Failure> {
+async fn check_once(nodes: &[Address], histories: &[WriterHistory]) -> Result<usize, Failure> {
     let mut found = None;
     for node in nodes {
         let Address { host, port } = node;
-        let records = check::records(node, logs).await;
+        let records = check::records(node, histories).await;
         let records = records.map_err(|error| format!("{host}:{port}: {error}"))?;
         if *found.get_or_insert_with(|| records.clone()) != records {
             return Err(format!("{host}:{port} has other records than the first node").into());
@@ -92,8 +92,8 @@ async fn check_once(nodes: &[Address], logs: &[Log]) -> Result<usize, Failure> {
 
 /// Sends `DescribeCluster` to a controller, which returns the voters and the leader.
 pub(crate) async fn describe_cluster(node: &Address) -> Result<DescribeClusterResponse, Failure> {
-    let request = DescribeClusterRequest::default().with_endpoint_type(CONTROLLER);
-    Client::connect(node).await?.call(DESCRIBE_CLUSTER, &request).await
+    let request = DescribeClusterRequest::default().with_endpoint_type(CONTROLLER_ENDPOINT_TYPE);
+    Client::connect(node).await?.call(DESCRIBE_CLUSTER_VERSION, &request).await
 }
 
 /// Returns the leader's id and address, from the first node that knows them.

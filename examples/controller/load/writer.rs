@@ -21,14 +21,14 @@ use tokio::time::sleep;
 const VERSION: i16 = 12;
 
 /// The number of records per append.
-const BATCH: u64 = 20;
+const RECORDS_PER_APPEND: u64 = 20;
 
 /// The backoff after a failed append, before the writer rediscovers the leader.
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
 /// The acknowledged records of a writer.
 #[derive(Clone, Debug)]
-pub(crate) struct Log {
+pub(crate) struct WriterHistory {
     /// The prefix of each record's value.
     pub(crate) prefix: String,
     /// The numbers of the acknowledged records, ascending.
@@ -37,9 +37,9 @@ pub(crate) struct Log {
 
 /// Running writers.
 #[derive(Debug)]
-pub(crate) struct Run {
+pub(crate) struct LoadRun {
     shared: Arc<Shared>,
-    writers: Vec<JoinHandle<Log>>,
+    writers: Vec<JoinHandle<WriterHistory>>,
 }
 
 /// The state that writers share.
@@ -51,7 +51,7 @@ struct Shared {
     acknowledged: AtomicU64,
 }
 
-impl Run {
+impl LoadRun {
     /// Runs this many writers against the leader of these nodes.
     pub(crate) fn start(nodes: Vec<Address>, run: u64, writers: usize) -> Self {
         let shared = Arc::new(Shared {
@@ -60,8 +60,9 @@ impl Run {
             acknowledged: AtomicU64::new(0),
         });
         let spawn = |writer| {
-            let log = Log { prefix: format!("{run:016x}/{writer}/"), acknowledged: Vec::new() };
-            tokio::spawn(write(Arc::clone(&shared), log))
+            let history =
+                WriterHistory { prefix: format!("{run:016x}/{writer}/"), acknowledged: Vec::new() };
+            tokio::spawn(write(Arc::clone(&shared), history))
         };
         let writers = (0..writers).map(spawn).collect();
         Self { shared, writers }
@@ -78,31 +79,31 @@ impl Run {
     }
 
     /// Ends the run. Returns the acknowledged records.
-    pub(crate) async fn stop(self) -> Vec<Log> {
+    pub(crate) async fn stop(self) -> Vec<WriterHistory> {
         self.shared.is_stopped.store(true, Ordering::Relaxed);
-        let mut logs = Vec::new();
+        let mut histories = Vec::new();
         for writer in self.writers {
-            logs.extend(writer.await);
+            histories.extend(writer.await);
         }
-        logs
+        histories
     }
 }
 
-async fn write(shared: Arc<Shared>, mut log: Log) -> Log {
+async fn write(shared: Arc<Shared>, mut history: WriterHistory) -> WriterHistory {
     let mut next = 0;
     let mut connection = None;
     while !shared.is_stopped.load(Ordering::Relaxed) {
-        let numbers = next..next + BATCH;
-        next += BATCH;
-        if append(&shared, &mut connection, &log.prefix, numbers.clone()).await.is_ok() {
-            shared.acknowledged.fetch_add(BATCH, Ordering::Relaxed);
-            log.acknowledged.extend(numbers);
+        let numbers = next..next + RECORDS_PER_APPEND;
+        next += RECORDS_PER_APPEND;
+        if append(&shared, &mut connection, &history.prefix, numbers.clone()).await.is_ok() {
+            shared.acknowledged.fetch_add(RECORDS_PER_APPEND, Ordering::Relaxed);
+            history.acknowledged.extend(numbers);
         } else {
             connection = None;
             sleep(RETRY_BACKOFF).await;
         }
     }
-    log
+    history
 }
 
 /// Appends the records with these numbers.

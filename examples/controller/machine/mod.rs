@@ -18,19 +18,19 @@ use kafka_coordination::wire::producer::RecordBatch;
 use std::error::Error;
 
 /// The maximum number of records in one batch of a snapshot.
-const BATCH: usize = 1_000;
+const MAX_BATCH_RECORDS: usize = 1_000;
 
 /// The maximum size of the records in one batch of a snapshot. A single record may exceed it.
-const BATCH_BYTES: usize = 1 << 20;
+const MAX_BATCH_BYTES: usize = 1 << 20;
 
 /// The state after applying the log up to an offset.
 #[derive(Debug, Default)]
-pub(crate) struct Machine {
+pub(crate) struct StateMachine {
     next_offset: i64,
     records: Vec<Bytes>,
 }
 
-impl Machine {
+impl StateMachine {
     /// Returns the next offset to apply.
     pub(crate) const fn next_offset(&self) -> i64 {
         self.next_offset
@@ -94,9 +94,9 @@ impl Machine {
 /// Returns how many of these records fit into one batch, at least one.
 fn batch_length(records: &[Bytes]) -> usize {
     let mut bytes = 0;
-    let full = records.iter().take(BATCH).position(|record| {
+    let full = records.iter().take(MAX_BATCH_RECORDS).position(|record| {
         bytes += record.len();
-        bytes > BATCH_BYTES
+        bytes > MAX_BATCH_BYTES
     });
-    full.unwrap_or(BATCH).clamp(1, records.len())
+    full.unwrap_or(MAX_BATCH_RECORDS).clamp(1, records.len())
 }

@@ -1,6 +1,6 @@
 //! Applying batches, and taking and loading snapshots.
 
-use super::{BATCH, BATCH_BYTES, Machine};
+use super::{MAX_BATCH_BYTES, MAX_BATCH_RECORDS, StateMachine};
 use kafka_coordination::Timestamp;
 use kafka_coordination::kraft::log::{
     ControlRecord, LeaderChange, MetadataBatches, OffsetAndEpoch, SnapshotHeader,
@@ -17,14 +17,14 @@ const HEADER: SnapshotHeader = SnapshotHeader {
 };
 
 /// Returns a state machine that has applied a control record and then these records.
-fn with_records(records: &[Vec<u8>]) -> Machine {
+fn with_records(records: &[Vec<u8>]) -> StateMachine {
     let mut log = Vec::new();
     let change = ControlRecord::LeaderChange(LeaderChange::default());
     encode_control_batch(0, 1, NOW, &[change], &mut log).unwrap();
     for (record, offset) in records.iter().zip(1..) {
         encode_data_batch(offset, 1, NOW, [record], &mut log).unwrap();
     }
-    let mut machine = Machine::default();
+    let mut machine = StateMachine::default();
     for batch in MetadataBatches::new(&log) {
         machine.apply(&batch.unwrap()).unwrap();
     }
@@ -50,8 +50,8 @@ fn a_repeated_batch_is_skipped() {
 #[test]
 fn a_snapshot_restores_all_records() {
     let small = |number: usize| number.to_string().into_bytes();
-    let many: Vec<_> = (0..=BATCH * 2).map(small).collect();
-    let large = vec![vec![7; BATCH_BYTES + 1], vec![8; 10], vec![9; BATCH_BYTES]];
+    let many: Vec<_> = (0..=MAX_BATCH_RECORDS * 2).map(small).collect();
+    let large = vec![vec![7; MAX_BATCH_BYTES + 1], vec![8; 10], vec![9; MAX_BATCH_BYTES]];
     for records in [Vec::new(), many, large] {
         let machine = with_records(&records);
         let bytes = machine.snapshot(&HEADER, 4, NOW).unwrap();

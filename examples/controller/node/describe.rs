@@ -19,7 +19,7 @@ use serde_json::json;
 const FIRST_WITH_FEATURES: i16 = 3;
 
 /// The endpoint type of controllers (KIP-919).
-const CONTROLLER: i8 = 2;
+const CONTROLLER_ENDPOINT_TYPE: i8 = 2;
 
 impl Node {
     /// The response to `ApiVersions`, with the level of `kraft.version` that is in effect.
@@ -43,7 +43,7 @@ impl Node {
         request: &DescribeClusterRequest,
     ) -> DescribeClusterResponse {
         let response = DescribeClusterResponse::default();
-        if request.endpoint_type != CONTROLLER {
+        if request.endpoint_type != CONTROLLER_ENDPOINT_TYPE {
             // Version 0 has no field to ask for controllers.
             let error = match (version, request.endpoint_type) {
                 (0, _) => ErrorCode::InvalidRequest,
@@ -60,7 +60,7 @@ impl Node {
             Some(controller.with_host(host).with_port(endpoint.port.into()))
         });
         response
-            .with_endpoint_type(CONTROLLER)
+            .with_endpoint_type(CONTROLLER_ENDPOINT_TYPE)
             .with_cluster_id(StrBytes::from_string(self.cluster_id.clone()))
             .with_controller_id(self.replica.leader_id().unwrap_or(-1).into())
             .with_brokers(controllers.collect())

@@ -16,7 +16,7 @@ mod start;
 
 use crate::api::Body;
 pub(crate) use crate::client::Failure;
-use crate::machine::Machine;
+use crate::machine::StateMachine;
 use crate::peers::Peers;
 use crate::print_line;
 use crate::random::SystemRandom;
@@ -43,7 +43,7 @@ pub(crate) const METADATA_TOPIC: &str = "__cluster_metadata";
 const METADATA_ID: Uuid = Uuid::from_u128(1);
 
 /// How long a leader may take to resign at a shutdown, in milliseconds.
-const SHUTDOWN_MS: u32 = 5_000;
+const SHUTDOWN_TIMEOUT_MS: u32 = 5_000;
 
 /// The inputs of the node.
 #[derive(Debug)]
@@ -53,7 +53,7 @@ pub(crate) enum Input {
     /// The response to an outbound request, or its failure.
     Response(Correlation, Response),
     /// Print the state.
-    Report,
+    PrintStats,
     /// Resign and exit.
     ShutDown,
 }
@@ -71,7 +71,7 @@ pub(crate) struct Request {
 pub(crate) struct Node {
     replica: Replica,
     disk: Disk,
-    machine: Machine,
+    machine: StateMachine,
     peers: Peers,
     clock: SystemClock,
     random: SystemRandom,
@@ -139,8 +139,8 @@ impl Node {
             Input::Response(correlation, response) => {
                 self.replica.handle_response(correlation, response, &mut self.random, now);
             }
-            Input::Report => print_line(&format!("state {}", self.report())),
-            Input::ShutDown => self.replica.shut_down(SHUTDOWN_MS, now),
+            Input::PrintStats => print_line(&format!("state {}", self.report())),
+            Input::ShutDown => self.replica.shut_down(SHUTDOWN_TIMEOUT_MS, now),
         }
     }
 

@@ -11,7 +11,7 @@ use kafka_protocol::messages::{FetchRequest, FetchResponse};
 use kafka_protocol::protocol::StrBytes;
 
 /// The maximum size of the records in a response. A single record may exceed it.
-const MAX_READ: usize = 1 << 20;
+const MAX_READ_BYTES: usize = 1 << 20;
 
 impl Node {
     pub(super) fn read_machine(&self, request: &FetchRequest) -> FetchResponse {
@@ -41,7 +41,7 @@ impl Node {
         let fits = |record: &&bytes::Bytes| {
             let is_first = size == 0;
             size += record.len();
-            is_first || size <= MAX_READ
+            is_first || size <= MAX_READ_BYTES
         };
         let records: Vec<_> = rest.iter().take_while(fits).collect();
         let mut bytes = Vec::new();

@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 
 /// The maximum size of the records or snapshot bytes in a response, unless a single batch is
 /// larger. It caps the request's own `max_bytes`.
-const MAX_READ: usize = 8 << 20;
+const MAX_READ_BYTES: usize = 8 << 20;
 
 /// A request that awaits the replica's response.
 #[derive(Debug)]
@@ -27,7 +27,7 @@ impl Node {
                 let partition = response.partition.as_ref();
                 match partition.and_then(|partition| partition.body.records) {
                     Some(ReadRecords { from, max_bytes, .. }) => {
-                        let limit = usize::try_from(max_bytes).unwrap_or(0).min(MAX_READ);
+                        let limit = usize::try_from(max_bytes).unwrap_or(0).min(MAX_READ_BYTES);
                         self.disk.log.read(from, limit)?
                     }
                     None => Bytes::new(),
@@ -38,7 +38,7 @@ impl Node {
                 match partition.and_then(|partition| partition.body.bytes) {
                     Some(ReadSnapshot { snapshot, position, length, .. }) => {
                         let position = u64::try_from(position)?;
-                        let length = length.min(MAX_READ);
+                        let length = length.min(MAX_READ_BYTES);
                         self.disk.snapshots.read_part(snapshot, position, length)?
                     }
                     None => Bytes::new(),

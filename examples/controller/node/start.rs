@@ -2,7 +2,7 @@
 
 use super::{Failure, Input, Node};
 use crate::args::Args;
-use crate::machine::Machine;
+use crate::machine::StateMachine;
 use crate::peers::{Context, Peers};
 use crate::print_line;
 use crate::random::SystemRandom;
@@ -90,7 +90,7 @@ impl Node {
         Ok(Self {
             replica,
             disk,
-            machine: Machine::default(),
+            machine: StateMachine::default(),
             peers,
             clock,
             random,

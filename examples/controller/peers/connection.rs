@@ -62,7 +62,7 @@ pub(super) async fn run(
 struct Connection {
     context: Arc<Context>,
     peer: Node,
-    open: Option<Open>,
+    open: Option<OpenConnection>,
     /// The earliest time of the next attempt to connect.
     next_attempt: Instant,
     /// The last error that was printed for this peer.
@@ -70,10 +70,10 @@ struct Connection {
 }
 
 /// A connection that is open.
-struct Open {
+struct OpenConnection {
     stream: TcpStream,
     versions: PeerVersions,
-    next_id: i32,
+    correlation_id: i32,
 }
 
 impl Connection {
@@ -112,9 +112,9 @@ impl Connection {
 
     async fn try_call(
         &mut self,
-        open: Option<Open>,
+        open: Option<OpenConnection>,
         request: &Request,
-    ) -> Result<(Open, Response), Failure> {
+    ) -> Result<(OpenConnection, Response), Failure> {
         let mut open = match open {
             Some(open) => open,
             None => self.connect().await?,
@@ -129,12 +129,13 @@ impl Connection {
         Ok((open, response))
     }
 
-    async fn connect(&mut self) -> Result<Open, Failure> {
+    async fn connect(&mut self) -> Result<OpenConnection, Failure> {
         sleep_until(self.next_attempt).await;
         self.next_attempt = Instant::now() + RECONNECT_BACKOFF;
         let stream = TcpStream::connect((self.peer.host.as_str(), self.peer.port)).await?;
         stream.set_nodelay(true)?;
-        let mut open = Open { stream, versions: PeerVersions::default(), next_id: 0 };
+        let mut open =
+            OpenConnection { stream, versions: PeerVersions::default(), correlation_id: 0 };
         // A peer that does not support this `ApiVersions` version returns the version to retry with
         // (KIP-35).
         for _ in 0..2 {
@@ -167,7 +168,7 @@ fn top_level_error(response: &Response) -> Option<ErrorCode> {
     Some(*error).filter(|error| !error.is_none())
 }
 
-impl Open {
+impl OpenConnection {
     fn encode(
         &mut self,
         context: &Context,
@@ -175,8 +176,9 @@ impl Open {
     ) -> Result<(Preamble, Bytes), ErrorCode> {
         let sender =
             RequestSender { cluster_id: &context.cluster_id, client_id: &context.client_id };
-        self.next_id = self.next_id.wrapping_add(1);
-        encode_request(request, &sender, &self.versions, self.next_id).map_err(|error| error.code())
+        self.correlation_id = self.correlation_id.wrapping_add(1);
+        encode_request(request, &sender, &self.versions, self.correlation_id)
+            .map_err(|error| error.code())
     }
 
     async fn exchange(&mut self, bytes: &[u8]) -> Result<Bytes, Failure> {

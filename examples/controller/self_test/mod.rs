@@ -5,7 +5,7 @@ mod cluster;
 mod voters;
 
 use crate::client::Failure;
-use crate::load::writer::Run;
+use crate::load::writer::LoadRun;
 use crate::load::{WRITERS, check_nodes};
 use crate::random::SystemRandom;
 use cluster::Cluster;
@@ -17,7 +17,7 @@ use tokio::time::sleep;
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The number of records that must be acknowledged after each fault.
-const PROGRESS: u64 = 400;
+const RECORDS_AFTER_FAULT: u64 = 400;
 
 /// Runs all scenarios. Returns whether they have passed.
 pub(crate) async fn run() -> Result<bool, Failure> {
@@ -48,7 +48,7 @@ async fn scenario(cluster: &mut Cluster) -> Result<usize, Failure> {
     let (leader, _) = cluster.leader().await?;
     ok(format_args!("three nodes elect node {leader} as leader"));
 
-    let run = Run::start(cluster.addresses(), SystemRandom::new().next_u64(), WRITERS);
+    let run = LoadRun::start(cluster.addresses(), SystemRandom::new().next_u64(), WRITERS);
     await_progress(&run).await?;
     ok("records are written");
     kill_each(cluster, &run, &first).await?;
@@ -67,8 +67,8 @@ async fn scenario(cluster: &mut Cluster) -> Result<usize, Failure> {
     ok("node 4 rejoins the voters after losing its disk");
     let left = shrink(cluster, &run, &all).await?;
 
-    let logs = run.stop().await;
-    let found = check_nodes(&cluster.addresses(), &logs, WAIT_TIMEOUT).await?;
+    let histories = run.stop().await;
+    let found = check_nodes(&cluster.addresses(), &histories, WAIT_TIMEOUT).await?;
     ok("all five nodes have every acknowledged record, once and in order");
     cluster.check_torn_write(left.first().copied().unwrap_or(1)).await?;
     ok("a torn batch is truncated");
@@ -77,19 +77,19 @@ async fn scenario(cluster: &mut Cluster) -> Result<usize, Failure> {
         cluster.restart(id)?;
     }
     cluster.await_voters(&left).await?;
-    check_nodes(&cluster.addresses(), &logs, WAIT_TIMEOUT).await?;
+    check_nodes(&cluster.addresses(), &histories, WAIT_TIMEOUT).await?;
     ok("all records survive a restart of all nodes");
-    let run = Run::start(cluster.addresses(), SystemRandom::new().next_u64(), WRITERS);
+    let run = LoadRun::start(cluster.addresses(), SystemRandom::new().next_u64(), WRITERS);
     await_progress(&run).await?;
-    let logs = run.stop().await;
-    let more = check_nodes(&cluster.addresses(), &logs, WAIT_TIMEOUT).await?;
+    let histories = run.stop().await;
+    let more = check_nodes(&cluster.addresses(), &histories, WAIT_TIMEOUT).await?;
     ok("more records are written after the restart");
     Ok(found + more)
 }
 
 /// Kills each node in turn while records are written, and then the leader. Finally shuts down one
 /// leader gracefully and, on Unix, suspends another.
-async fn kill_each(cluster: &mut Cluster, run: &Run, ids: &[i32]) -> Result<(), Failure> {
+async fn kill_each(cluster: &mut Cluster, run: &LoadRun, ids: &[i32]) -> Result<(), Failure> {
     for id in ids {
         let (leader, _) = cluster.leader().await?;
         let role = if *id == leader { "the leader" } else { "a follower" };
@@ -120,7 +120,7 @@ async fn kill_each(cluster: &mut Cluster, run: &Run, ids: &[i32]) -> Result<(), 
 }
 
 /// Kills two of five nodes at once, and then all of them.
-async fn kill_together(cluster: &mut Cluster, run: &Run, all: &[i32]) -> Result<(), Failure> {
+async fn kill_together(cluster: &mut Cluster, run: &LoadRun, all: &[i32]) -> Result<(), Failure> {
     let (leader, _) = cluster.leader().await?;
     let other = all.iter().copied().find(|id| *id != leader).unwrap_or(leader);
     cluster.kill(leader)?;
@@ -142,7 +142,7 @@ async fn kill_together(cluster: &mut Cluster, run: &Run, all: &[i32]) -> Result<
 /// they have caught up.
 async fn restart_and_catch_up(
     cluster: &mut Cluster,
-    run: &Run,
+    run: &LoadRun,
     ids: &[i32],
 ) -> Result<(), Failure> {
     await_progress(run).await?;
@@ -154,7 +154,7 @@ async fn restart_and_catch_up(
 }
 
 /// Removes the current leader from the voters, twice. Returns the remaining voters.
-async fn shrink(cluster: &Cluster, run: &Run, all: &[i32]) -> Result<Vec<i32>, Failure> {
+async fn shrink(cluster: &Cluster, run: &LoadRun, all: &[i32]) -> Result<Vec<i32>, Failure> {
     let mut left = all.to_vec();
     for _ in 0..2 {
         let (leader, _) = cluster.leader().await?;
@@ -172,8 +172,8 @@ fn ok(what: impl Display) {
 }
 
 /// Waits until more records were acknowledged.
-async fn await_progress(run: &Run) -> Result<(), Failure> {
-    let goal = run.acknowledged() + PROGRESS;
+async fn await_progress(run: &LoadRun) -> Result<(), Failure> {
+    let goal = run.acknowledged() + RECORDS_AFTER_FAULT;
     wait_until("records are acknowledged", async || Ok(run.acknowledged() >= goal)).await
 }
 

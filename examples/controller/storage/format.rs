@@ -2,7 +2,7 @@
 
 use super::log::Log;
 use super::meta::Meta;
-use super::{METADATA, files, quorum_state, snapshots};
+use super::{METADATA_LOG_DIR, files, quorum_state, snapshots};
 use kafka_coordination::kraft::format::{
     BootstrapServers, FormatPlan, FormatRequest, Formatted, InitialQuorum, LogDirectory,
     NodeConfig, ProcessRoles, StaticVoters,
@@ -89,7 +89,7 @@ pub(super) fn format(
     };
     let plan = request.plan(random).map_err(|error| invalid(&error))?;
     let directory = plan.directories.first().ok_or(io::ErrorKind::NotFound)?;
-    let metadata = root.join(METADATA);
+    let metadata = root.join(METADATA_LOG_DIR);
     fs::create_dir_all(&metadata).map_err(files::with_path(&metadata))?;
     let checkpoint = snapshots::file_name(OffsetAndEpoch::BOOTSTRAP);
     files::replace(&metadata.join(checkpoint), &checkpoint_bytes(&plan, now)?)?;
@@ -106,7 +106,7 @@ pub(super) fn format(
 /// Rejects a directory that has a log or a quorum state: under a new identity, the node would treat
 /// that data as its own.
 fn check_unused(root: &Path) -> io::Result<()> {
-    let directory = root.join(METADATA);
+    let directory = root.join(METADATA_LOG_DIR);
     if Log::exists(&directory)? || quorum_state::read(&directory)?.is_some() {
         return Err(files::invalid(&directory, "in use, but meta.properties is missing"));
     }

@@ -40,7 +40,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 /// The directory of the metadata log, within the data directory.
-const METADATA: &str = "__cluster_metadata-0";
+const METADATA_LOG_DIR: &str = "__cluster_metadata-0";
 
 /// The data directory, locked by this process.
 #[derive(Debug)]

@@ -11,7 +11,7 @@ use super::format::{self, Identity, InitialVoters};
 use super::log::Log;
 use super::meta::Meta;
 use super::snapshots::Snapshots;
-use super::{Disk, METADATA, files, lock, quorum_state};
+use super::{Disk, METADATA_LOG_DIR, files, lock, quorum_state};
 use kafka_coordination::kraft::log::{ControlLog, LogIndex, MetadataBatches, NextRead};
 use kafka_coordination::kraft::voters::VoterSet;
 use kafka_coordination::kraft::{ElectionState, Storage};
@@ -52,7 +52,7 @@ impl Disk {
             None => format::format(root, identity, initial, now, random)?,
         };
         check_identity(root, &meta, identity)?;
-        let directory = root.join(METADATA);
+        let directory = root.join(METADATA_LOG_DIR);
         if !directory.is_dir() {
             if !root.join(OLD_BOOTSTRAP).exists() {
                 return Err(files::invalid(
@@ -115,7 +115,8 @@ impl Disk {
     /// Reads the control records of the latest snapshot and of the log.
     fn control_log(&mut self, index: &LogIndex, static_voters: VoterSet) -> io::Result<ControlLog> {
         let mut control = ControlLog::new(static_voters);
-        let bad = |error: &dyn std::error::Error| files::invalid(Path::new(METADATA), error);
+        let bad =
+            |error: &dyn std::error::Error| files::invalid(Path::new(METADATA_LOG_DIR), error);
         loop {
             let (latest, start, end) =
                 (index.latest_snapshot(), index.start_offset(), index.end_offset());

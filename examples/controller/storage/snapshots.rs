@@ -13,11 +13,11 @@ pub(crate) struct Snapshots {
     directory: PathBuf,
     /// The snapshot ids, ascending.
     ids: Vec<OffsetAndEpoch>,
-    receiving: Option<Receiving>,
+    receiving: Option<PartialSnapshot>,
 }
 
 #[derive(Debug)]
-struct Receiving {
+struct PartialSnapshot {
     id: OffsetAndEpoch,
     file: File,
 }
@@ -80,7 +80,7 @@ impl Snapshots {
     pub(crate) fn open_part(&mut self, id: OffsetAndEpoch) -> io::Result<()> {
         self.drop_part()?;
         let file = File::create(self.part(id))?;
-        self.receiving = Some(Receiving { id, file });
+        self.receiving = Some(PartialSnapshot { id, file });
         Ok(())
     }
 
@@ -94,7 +94,7 @@ impl Snapshots {
     /// # Errors
     /// The snapshot is invalid, which changes nothing; or the disk fails.
     pub(crate) fn complete_part(&mut self) -> io::Result<Vec<ControlRecord>> {
-        let Receiving { id, file } = self.receiving.take().ok_or(io::ErrorKind::NotFound)?;
+        let PartialSnapshot { id, file } = self.receiving.take().ok_or(io::ErrorKind::NotFound)?;
         let records = control_records(&self.part(id))?;
         self.complete(id, &file)?;
         Ok(records)
@@ -102,7 +102,7 @@ impl Snapshots {
 
     pub(crate) fn drop_part(&mut self) -> io::Result<()> {
         match self.receiving.take() {
-            Some(Receiving { id, .. }) => files::remove(&self.part(id)),
+            Some(PartialSnapshot { id, .. }) => files::remove(&self.part(id)),
             None => Ok(()),
         }
     }

@@ -2,7 +2,7 @@
 
 mod damage;
 
-use super::{Disk, Identity, InitialVoters, METADATA, Recovered};
+use super::{Disk, Identity, InitialVoters, METADATA_LOG_DIR, Recovered};
 use crate::random::SystemRandom;
 use kafka_coordination::Timestamp;
 use kafka_coordination::kraft::format::InitialQuorum;
@@ -44,11 +44,11 @@ impl TempDir {
     }
 
     fn file(&self, name: &str) -> PathBuf {
-        self.0.join(METADATA).join(name)
+        self.0.join(METADATA_LOG_DIR).join(name)
     }
 
     fn files(&self) -> Vec<String> {
-        let entries = fs::read_dir(self.0.join(METADATA)).unwrap();
+        let entries = fs::read_dir(self.0.join(METADATA_LOG_DIR)).unwrap();
         let names = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap());
         let mut names: Vec<_> = names.collect();
         names.sort();

@@ -66,7 +66,7 @@ impl<'a> FetchedRecords<'a> {
     }
 
     fn headers(&self) -> impl Iterator<Item = FetchedBatch> {
-        let valid = batches(self.valid).map(|batch| FetchedBatch {
+        let valid = complete_batches(self.valid).map(|batch| FetchedBatch {
             base_offset: batch.header().base_offset,
             last_offset: batch.header().last_offset(),
             leader_epoch: batch.header().partition_leader_epoch,
@@ -82,7 +82,7 @@ impl<'a> FetchedRecords<'a> {
 }
 
 /// Iterates over the complete batches at the start of `bytes`.
-pub(super) fn batches(mut bytes: &[u8]) -> impl Iterator<Item = RecordBatch<'_>> {
+pub(super) fn complete_batches(mut bytes: &[u8]) -> impl Iterator<Item = RecordBatch<'_>> {
     iter::from_fn(move || {
         let (batch, rest) = RecordBatch::read_first(bytes).ok()?;
         bytes = rest;

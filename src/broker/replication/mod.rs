@@ -205,7 +205,7 @@ impl OpenReplica {
 }
 
 impl PartitionLog {
-    fn key(&self) -> Result<PartitionKey, PartitionError> {
+    fn partition_key(&self) -> Result<PartitionKey, PartitionError> {
         self.replica.map(|replica| replica.key).ok_or(PartitionError::NotOpen)
     }
 }

@@ -24,13 +24,13 @@ const CURRENT_LEADER_VERSION: i16 = 16;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FetchOrigin {
     version: i16,
-    sender: Sender,
+    sender: Requester,
     /// Whether this is a delayed fetch, whose partitions have been read before.
     is_delayed: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-enum Sender {
+enum Requester {
     Follower { replica_id: i32, broker_epoch: i64 },
     Consumer { is_read_committed: bool, rack: Option<Box<str>> },
 }
@@ -38,14 +38,18 @@ enum Sender {
 impl FetchOrigin {
     /// A follower's request. Below version 15 the broker epoch is -1.
     pub const fn follower(version: i16, replica_id: i32, broker_epoch: i64) -> Self {
-        Self { version, sender: Sender::Follower { replica_id, broker_epoch }, is_delayed: false }
+        Self {
+            version,
+            sender: Requester::Follower { replica_id, broker_epoch },
+            is_delayed: false,
+        }
     }
 
     /// A consumer's request. The rack may be empty.
     pub fn consumer(version: i16, isolation: IsolationLevel, rack: &str) -> Self {
         let is_read_committed = isolation == IsolationLevel::ReadCommitted;
         let rack = (version >= FOLLOWER_READS_VERSION).then(|| rack.into());
-        Self { version, sender: Sender::Consumer { is_read_committed, rack }, is_delayed: false }
+        Self { version, sender: Requester::Consumer { is_read_committed, rack }, is_delayed: false }
     }
 
     /// A fingerprint for [`Profile::host`](crate::fetch::Profile::host), so that all partitions of
@@ -182,7 +186,7 @@ impl Replication {
         now: Monotonic,
     ) -> PendingRead {
         let is_read_committed =
-            matches!(origin.sender, Sender::Consumer { is_read_committed: true, .. });
+            matches!(origin.sender, Requester::Consumer { is_read_committed: true, .. });
         let result = self.decide_read(log, origin, params, now).map_err(PartitionError::code);
         let includes_leader = origin.version >= CURRENT_LEADER_VERSION
             && matches!(result, Err(ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch));
@@ -198,7 +202,7 @@ impl Replication {
     /// skips. The later passes of a delayed fetch acknowledge nothing, since the follower may have
     /// died in the meantime.
     pub fn finish_read(&mut self, origin: &mut FetchOrigin, now: Monotonic) {
-        if let Sender::Follower { replica_id, broker_epoch } = origin.sender
+        if let Requester::Follower { replica_id, broker_epoch } = origin.sender
             && !origin.is_delayed
         {
             self.manager.record_fetch_request(replica_id, broker_epoch, now);
@@ -220,7 +224,7 @@ impl Replication {
         let last_stable_offset = Some(log.latest_offset(isolation));
         let request =
             ListOffsets { version, replica_id, current_leader_epoch, last_stable_offset, spec };
-        self.manager.list_offsets(log.key()?, &request)
+        self.manager.list_offsets(log.partition_key()?, &request)
     }
 
     /// Handles one partition of `OffsetForLeaderEpoch`. O(log epochs).
@@ -233,7 +237,11 @@ impl Replication {
         current_leader_epoch: Option<i32>,
         leader_epoch: i32,
     ) -> Result<Option<OffsetAndEpoch>, PartitionError> {
-        self.manager.offset_for_leader_epoch(log.key()?, current_leader_epoch, leader_epoch)
+        self.manager.offset_for_leader_epoch(
+            log.partition_key()?,
+            current_leader_epoch,
+            leader_epoch,
+        )
     }
 
     fn decide_read(
@@ -245,12 +253,12 @@ impl Replication {
     ) -> Result<FetchRead, PartitionError> {
         // The response's last stable offset must match the high watermark from before this fetch.
         self.copy_state_to(log);
-        let key = log.key()?;
+        let key = log.partition_key()?;
         let FetchParams { fetch_offset, log_start_offset, .. } = *params;
         let current_leader_epoch = params.leader_epoch.filter(|epoch| *epoch >= 0);
         let last_fetched_epoch = params.last_fetched_epoch.filter(|epoch| *epoch >= 0);
         match &origin.sender {
-            &Sender::Follower { replica_id, broker_epoch } => {
+            &Requester::Follower { replica_id, broker_epoch } => {
                 let fetch = FollowerFetch {
                     replica_id,
                     broker_epoch,
@@ -265,7 +273,7 @@ impl Replication {
                     self.manager.follower_fetch(key, &fetch, now)
                 }
             }
-            Sender::Consumer { is_read_committed, rack } => {
+            Requester::Consumer { is_read_committed, rack } => {
                 let fetch = ConsumerFetch {
                     fetch_offset,
                     current_leader_epoch,
@@ -308,9 +316,10 @@ impl PartitionLog {
             FetchData::Records(offsets) => {
                 let mut end_offset = offsets.start;
                 if !offsets.is_empty() {
-                    let found = read(offsets.clone());
-                    (result.records, result.size_bytes) = (Some(found.records), found.size_bytes);
-                    end_offset = found.end_offset;
+                    let batches = read(offsets.clone());
+                    (result.records, result.size_bytes) =
+                        (Some(batches.records), batches.size_bytes);
+                    end_offset = batches.end_offset;
                     result.revisit |= end_offset < offsets.end;
                 }
                 result.aborted_transactions =

@@ -1,7 +1,7 @@
 //! A follower's appends and truncations, and the recovery of a log from its storage.
 
 use super::Replication;
-use super::fetcher::batches;
+use super::fetcher::complete_batches;
 use crate::broker::batch::LogError;
 use crate::broker::log::{Checkpoint, PartitionLog};
 use crate::codec::RecordBatch;
@@ -186,7 +186,7 @@ impl PartitionLog {
             }
             return UpdatedLog { update, outcome };
         }
-        let appended = batches(records).take(count).try_for_each(|batch| {
+        let appended = complete_batches(records).take(count).try_for_each(|batch| {
             self.append_as_follower(&batch, now, |log| storage.append(&batch, log))
         });
         if let Err(error) = appended {

@@ -20,7 +20,7 @@ impl Replication {
         log: &PartitionLog,
         acks: Acks,
     ) -> Result<PendingAppend, PartitionError> {
-        self.manager.begin_append(log.key()?, acks, None)
+        self.manager.begin_append(log.partition_key()?, acks, None)
     }
 
     /// Reports the result of [`PartitionLog::append`] or [`PartitionLog::append_marker`]. With
@@ -61,7 +61,7 @@ impl Replication {
         timeout_ms: i32,
         now: Monotonic,
     ) -> Result<(), PartitionError> {
-        self.manager.delete_records(request, log.key()?, offset, timeout_ms, now)?;
+        self.manager.delete_records(request, log.partition_key()?, offset, timeout_ms, now)?;
         self.copy_state_to(log);
         Ok(())
     }
@@ -76,7 +76,7 @@ impl Replication {
         log: &mut PartitionLog,
         offset: i64,
     ) -> Result<(), PartitionError> {
-        self.manager.advance_log_start_offset(log.key()?, offset)?;
+        self.manager.advance_log_start_offset(log.partition_key()?, offset)?;
         self.copy_state_to(log);
         Ok(())
     }

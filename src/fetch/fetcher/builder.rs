@@ -75,29 +75,29 @@ impl FetcherSession {
         removed: impl IntoIterator<Item = (TopicIdPartition, &'p TopicName)>,
         changed: impl IntoIterator<Item = SessionPartition<'p>>,
     ) -> FetchPlan<'_> {
-        let removal = self.next_generation();
+        let removal_generation = self.next_generation();
         let mut builder = self.wish();
         let mut has_removed = false;
         for (id, name) in removed {
             let Self { topics, entries, .. } = &mut *builder.session;
             let slot = topics.find(name).and_then(|topic| entries.find(topic, id.partition));
             if let Some(slot) = slot.filter(|slot| entries.get(*slot).data.id == id.topic_id) {
-                entries.get_mut(slot).seen = removal;
+                entries.get_mut(slot).seen = removal_generation;
                 has_removed = true;
             }
         }
-        let mut count = 0;
+        let mut changed_count = 0;
         for SessionPartition { id, topic, partition, params } in changed {
             builder.add(id, topic, &PartitionRequest { partition, params });
-            count += 1;
+            changed_count += 1;
         }
 
         let has_same_partitions =
-            !has_removed && builder.existing_count == count && !builder.needs_full_diff;
+            !has_removed && builder.existing_count == changed_count && !builder.needs_full_diff;
         if has_same_partitions && builder.session.known_ids.uses_topic_ids() {
             return builder.build_altered_only();
         }
-        builder.add_remaining(removal);
+        builder.add_remaining(removal_generation);
         builder.build()
     }
 
@@ -190,12 +190,12 @@ impl<'a> WishList<'a> {
     }
 
     /// Adds the session's remaining partitions, unchanged. Skips the partitions that were already
-    /// added, and the removed partitions, whose `seen` generation is `removal`.
-    fn add_remaining(&mut self, removal: u32) {
+    /// added, and the removed partitions, whose `seen` generation is `removal_generation`.
+    fn add_remaining(&mut self, removal_generation: u32) {
         let order = mem::take(&mut self.session.order);
         for &slot in &order {
             let &Entry { data, topic, seen, .. } = self.session.entries.get(slot);
-            if seen != self.generation && seen != removal {
+            if seen != self.generation && seen != removal_generation {
                 self.set_topic(data.id, topic);
                 self.add_to_topic(&data.request());
             }
@@ -272,8 +272,8 @@ impl<'a> WishList<'a> {
         let mut hints = hints.into_iter();
         let found = hints.find(|slot| session.entries.try_get(*slot).is_some_and(is_match));
         let slot = found.unwrap_or_else(|| {
-            let hashed = session.entries.find(self.topic, request.partition);
-            let slot = hashed.unwrap_or_else(|| {
+            let indexed_slot = session.entries.find(self.topic, request.partition);
+            let slot = indexed_slot.unwrap_or_else(|| {
                 session.add_entry(self.topic, PartitionData::new(self.id, request))
             });
             if let Some(last) = session.entries.try_get_mut(self.last) {
@@ -338,7 +338,7 @@ impl FetcherSession {
         existing_count: usize,
         needs_full_diff: bool,
     ) -> bool {
-        let added = self.requested.len();
+        let added_count = self.requested.len();
         for &slot in &self.requested {
             self.entries.get_mut(slot).pending = PendingChange::UNCHANGED;
         }
@@ -356,7 +356,7 @@ impl FetcherSession {
             self.dropped.append(&mut self.replaced);
             self.link_dropped();
         }
-        for &slot in self.requested.get(..added).unwrap_or_default() {
+        for &slot in self.requested.get(..added_count).unwrap_or_default() {
             self.is_order_sorted &= self.order.last().is_none_or(|last| *last < slot);
             self.order.push(slot);
         }

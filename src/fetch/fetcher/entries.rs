@@ -58,13 +58,13 @@ impl PartitionData {
     }
 
     pub(super) fn params(&self) -> FetchParams {
-        let present = |epoch: i32| (epoch >= 0).then_some(epoch);
+        let epoch_if_present = |epoch: i32| (epoch >= 0).then_some(epoch);
         FetchParams {
             fetch_offset: self.fetch_offset,
             log_start_offset: self.log_start_offset,
             max_bytes: self.max_bytes,
-            leader_epoch: present(self.leader_epoch),
-            last_fetched_epoch: present(self.last_fetched_epoch),
+            leader_epoch: epoch_if_present(self.leader_epoch),
+            last_fetched_epoch: epoch_if_present(self.last_fetched_epoch),
         }
     }
 
@@ -85,7 +85,7 @@ impl PendingChange {
 
     /// The parameters changed; `index` points into `Changes`. If that change belongs to another
     /// entry, the index is left over from an earlier builder and this entry is unchanged.
-    fn change(index: usize) -> Self {
+    fn at_index(index: usize) -> Self {
         // There are at most as many changes as entries.
         Self(u32::try_from(index).unwrap_or(Self::UNCHANGED.0))
     }
@@ -109,7 +109,7 @@ impl Entry {
     /// Records the data of the entry in `slot` before it is changed.
     #[inline]
     pub(super) fn save_previous(&mut self, slot: u32, changes: &mut Changes) {
-        self.pending = PendingChange::change(changes.len());
+        self.pending = PendingChange::at_index(changes.len());
         changes.record(slot, &self.data);
     }
 

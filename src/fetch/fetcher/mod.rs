@@ -206,7 +206,7 @@ impl FetcherSession {
     pub fn params(&self, topic: &str, partition: i32) -> Option<FetchParams> {
         let slot = self.entries.find(self.topics.find(topic)?, partition)?;
         let is_new = self.entries.get(slot).pending == PendingChange::NEW;
-        (!is_new).then(|| self.previous(slot).params())
+        (!is_new).then(|| self.planned_data(slot).params())
     }
 
     /// Resolves a topic id in a response to the last plan, from version 13 on. If an id was added
@@ -236,7 +236,7 @@ impl FetcherSession {
 
     /// An entry's data as of the last plan. A dropped builder may have left other data in the
     /// entry.
-    fn previous(&self, slot: u32) -> &PartitionData {
+    fn planned_data(&self, slot: u32) -> &PartitionData {
         let entry = self.entries.get(slot);
         entry.previous_data(slot, &self.changes).unwrap_or(&entry.data)
     }
@@ -366,9 +366,9 @@ impl FetcherSession {
         if !has_names {
             return Ok(());
         }
-        let unnamed =
+        let is_unnamed =
             |partition: &SessionPartition<'_>| self.known_ids.topic(partition.id).is_none();
-        let Some(partition) = self.partitions().find(unnamed) else { return Ok(()) };
+        let Some(partition) = self.partitions().find(is_unnamed) else { return Ok(()) };
         Err(RestoreError::UnnamedTopicId {
             id: partition.id,
             topic: partition.topic.clone(),

@@ -162,8 +162,8 @@ impl<'a> FetchPlan<'a> {
         } else {
             self.dropped().0
         };
-        let firsts = listed.iter().filter(|dropped| dropped.is_first);
-        firsts.map(move |first| PlannedTopic {
+        let first_partitions = listed.iter().filter(|dropped| dropped.is_first);
+        first_partitions.map(move |first| PlannedTopic {
             id: first.id,
             name: session.topics.name(first.topic),
             partitions: core::iter::successors(Some(first), |dropped| {
@@ -211,12 +211,12 @@ impl<'a> Iterator for PlannedPartitions<'a> {
 
     fn next(&mut self) -> Option<Self::Item> {
         let slot = *self.slots.next()?;
-        let previous = self.session.previous(slot);
+        let planned_data = self.session.planned_data(slot);
         Some(SessionPartition {
-            id: previous.id,
+            id: planned_data.id,
             topic: self.session.topics.name(self.session.entries.get(slot).topic),
-            partition: previous.partition,
-            params: previous.params(),
+            partition: planned_data.partition,
+            params: planned_data.params(),
         })
     }
 

@@ -61,7 +61,7 @@ impl Topics {
     /// Whether the topic with this index, if there is one, has this name.
     #[inline]
     pub(super) fn has_name(&self, index: u32, name: &str) -> bool {
-        self.all.get(index).is_some_and(|topic| is_same(&topic.name, name))
+        self.all.get(index).is_some_and(|topic| names_equal(&topic.name, name))
     }
 
     pub(super) fn find(&self, name: &str) -> Option<u32> {
@@ -112,26 +112,26 @@ impl Topics {
 /// Whether two names are equal. Short names, the common case, are compared as two machine words
 /// without a function call.
 #[inline]
-fn is_same(one: &str, other: &str) -> bool {
-    const WORD: usize = size_of::<u64>();
-    const HALF: usize = size_of::<u32>();
+fn names_equal(one: &str, other: &str) -> bool {
+    const WORD_BYTES: usize = size_of::<u64>();
+    const HALF_WORD_BYTES: usize = size_of::<u32>();
     let (one, other) = (one.as_bytes(), other.as_bytes());
     one.len() == other.len()
         && match one.len() {
-            WORD..=16 => {
-                one.first_chunk::<WORD>() == other.first_chunk()
-                    && one.last_chunk::<WORD>() == other.last_chunk()
+            WORD_BYTES..=16 => {
+                one.first_chunk::<WORD_BYTES>() == other.first_chunk()
+                    && one.last_chunk::<WORD_BYTES>() == other.last_chunk()
             }
-            HALF..WORD => {
-                one.first_chunk::<HALF>() == other.first_chunk()
-                    && one.last_chunk::<HALF>() == other.last_chunk()
+            HALF_WORD_BYTES..WORD_BYTES => {
+                one.first_chunk::<HALF_WORD_BYTES>() == other.first_chunk()
+                    && one.last_chunk::<HALF_WORD_BYTES>() == other.last_chunk()
             }
             _ => one == other,
         }
 }
 
 /// The number of unused ids that are kept before `KnownIds::begin` considers removing them.
-const SPARE_IDS: usize = 16;
+const TOLERATED_UNUSED_IDS: usize = 16;
 
 /// A topic id, with its topic in the last finished builder and in the builder in progress.
 #[derive(Clone, Copy, Debug)]
@@ -204,7 +204,7 @@ impl KnownIds {
     /// are many.
     pub(super) fn begin(&mut self) {
         self.pending_count = 0;
-        if self.ids.len() <= 2 * self.built_count + SPARE_IDS {
+        if self.ids.len() <= 2 * self.built_count + TOLERATED_UNUSED_IDS {
             return;
         }
         let built_generation = self.built_generation;
@@ -224,8 +224,8 @@ impl KnownIds {
         let index = index.unwrap_or_else(|| self.add(id));
         let known = &mut self.ids[index as usize];
         if known.topic(generation).is_none() {
-            let kept = usize::from(known.bindings[0].generation == self.built_generation);
-            known.bindings[kept] = binding;
+            let free_binding = usize::from(known.bindings[0].generation == self.built_generation);
+            known.bindings[free_binding] = binding;
             self.pending_count += 1;
         }
         index

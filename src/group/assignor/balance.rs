@@ -50,8 +50,8 @@ impl<'a> Balancer<'a> {
         let range = self.range(subscribers);
         // A partition moves if and only if its owner's size exceeds the minimum size by two or
         // more.
-        let can_give = |size| size > range.least + 1;
-        if !can_give(range.most) || !owners.iter().any(|&owner| can_give(self.sizes.of(owner))) {
+        let can_give = |size| size > range.min + 1;
+        if !can_give(range.max) || !owners.iter().any(|&owner| can_give(self.sizes.of(owner))) {
             return false;
         }
         self.sizes.sort_by_size(subscribers, range, &mut self.by_size);
@@ -59,14 +59,14 @@ impl<'a> Balancer<'a> {
         let (mut most_loaded, mut least_loaded) =
             (MostLoaded::new(&self.by_size), LeastLoaded::new(range));
         while let Some(donor) = most_loaded.next(&self.by_size, &self.sizes)
-            && most_loaded.level > least_loaded.goal
+            && most_loaded.level > least_loaded.goal_size
         {
             let Some(owner) = self.stacks.pop(donor).and_then(|top| owners.get_mut(top)) else {
                 most_loaded.exclude(&mut self.by_size);
                 continue;
             };
             match least_loaded.next(&self.by_size, &self.sizes) {
-                Some(receiver) if most_loaded.level > least_loaded.goal => {
+                Some(receiver) if most_loaded.level > least_loaded.goal_size => {
                     self.sizes.transfer(owner, receiver);
                 }
                 _ => break,
@@ -87,8 +87,8 @@ impl<'a> Balancer<'a> {
 /// The minimum and maximum size in a set of members.
 #[derive(Clone, Copy)]
 struct SizeRange {
-    least: usize,
-    most: usize,
+    min: usize,
+    max: usize,
 }
 
 /// The size of each member.
@@ -111,15 +111,15 @@ impl Sizes {
 
     fn range(&self, members: MemberSet<'_>) -> SizeRange {
         let sizes = members.iter().map(|member| self.of(member));
-        let (least, most) =
-            sizes.fold((usize::MAX, 0), |(least, most), size| (least.min(size), most.max(size)));
-        SizeRange { least: least.min(most), most }
+        let (min, max) =
+            sizes.fold((usize::MAX, 0), |(min, max), size| (min.min(size), max.max(size)));
+        SizeRange { min: min.min(max), max }
     }
 
     /// Sorts members by size, then by index.
     fn sort_by_size(&self, members: MemberSet<'_>, range: SizeRange, by_size: &mut Vec<u32>) {
-        let level = |member| self.of(member) - range.least;
-        let levels = range.most - range.least + 1;
+        let level = |member| self.of(member) - range.min;
+        let levels = range.max - range.min + 1;
         // A counting sort is faster only if many members have the same size. The loops use
         // `for_each`, which iterates over the bitset word by word.
         if levels > members.len() / 8 {
@@ -147,20 +147,20 @@ struct LeastLoaded {
     end: usize,
     next: usize,
     /// The size to which the members before `end` are being raised.
-    goal: usize,
+    goal_size: usize,
 }
 
 impl LeastLoaded {
     fn new(range: SizeRange) -> Self {
-        Self { end: 0, next: 0, goal: range.least }
+        Self { end: 0, next: 0, goal_size: range.min }
     }
 
     fn next(&mut self, by_size: &[u32], sizes: &Sizes) -> Option<u32> {
         if self.next >= self.end {
-            while by_size.get(self.end).is_some_and(|&member| sizes.of(member) == self.goal) {
+            while by_size.get(self.end).is_some_and(|&member| sizes.of(member) == self.goal_size) {
                 self.end += 1;
             }
-            self.goal += 1;
+            self.goal_size += 1;
             self.next = 0;
         }
         self.next += 1;
@@ -222,20 +222,20 @@ struct Stacks {
 
 impl Stacks {
     /// No partition.
-    const BOTTOM: u32 = u32::MAX;
+    const NO_PARTITION: u32 = u32::MAX;
 
     /// Builds the stacks for a topic. `members` is the size of the group.
     fn fill(&mut self, members: usize, subscribers: &[u32], owners: &[u32]) {
-        self.tops.resize(members, Self::BOTTOM);
+        self.tops.resize(members, Self::NO_PARTITION);
         for &member in subscribers {
             if let Some(top) = self.tops.get_mut(member as usize) {
-                *top = Self::BOTTOM;
+                *top = Self::NO_PARTITION;
             }
         }
         self.below.clear();
         self.below.extend(owners.iter().zip(0..).map(|(&owner, partition)| {
             let top = self.tops.get_mut(owner as usize);
-            top.map_or(Self::BOTTOM, |top| mem::replace(top, partition))
+            top.map_or(Self::NO_PARTITION, |top| mem::replace(top, partition))
         }));
     }
 

@@ -105,7 +105,7 @@ pub(super) fn count_subscribers(
 
 /// The subscribers of each topic.
 pub(super) struct Subscribers {
-    words: Buckets<Word>,
+    words: Buckets<BitsetWord>,
     /// How many subscribers each topic has.
     pub(super) counts: Vec<u32>,
 }
@@ -115,26 +115,26 @@ impl Subscribers {
     /// [`AssignorError::UnknownTopic`], for the first subscription to an unknown topic.
     pub(super) fn new(group: &GroupSpec<'_>) -> Result<Self, AssignorError> {
         let topics = group.topics.len();
-        let mut found: Vec<(u32, Word)> = Vec::with_capacity(topics);
+        let mut topic_words: Vec<(u32, BitsetWord)> = Vec::with_capacity(topics);
         // Each topic's word for the current chunk of 64 members.
-        let mut current = vec![0_u64; topics];
+        let mut chunk_bits = vec![0_u64; topics];
         for (index, members) in (0..).zip(group.members.chunks(u64::BITS as usize)) {
-            let start = found.len();
+            let start = topic_words.len();
             for (bit, member) in members.iter().enumerate() {
                 // New topics are rare. Searching for them keeps calls out of the innermost loop.
                 let mut rest = member.topics.iter().copied();
-                while let Some(topic) = rest.find(|&topic| set_bit(&mut current, topic, bit)) {
+                while let Some(topic) = rest.find(|&topic| set_bit(&mut chunk_bits, topic, bit)) {
                     check_exists(group.topics, topic)?;
-                    found.push((topic, Word { index, bits: 0 }));
+                    topic_words.push((topic, BitsetWord { index, bits: 0 }));
                 }
             }
-            for (topic, word) in found.iter_mut().skip(start) {
-                word.bits = current.get_mut(*topic as usize).map(mem::take).unwrap_or_default();
+            for (topic, word) in topic_words.iter_mut().skip(start) {
+                word.bits = chunk_bits.get_mut(*topic as usize).map(mem::take).unwrap_or_default();
             }
         }
 
         let (mut lengths, mut counts) = (vec![0; topics], vec![0; topics]);
-        for &(topic, word) in &found {
+        for &(topic, word) in &topic_words {
             if let Some((length, count)) =
                 lengths.get_mut(topic as usize).zip(counts.get_mut(topic as usize))
             {
@@ -143,7 +143,7 @@ impl Subscribers {
             }
         }
         let mut words = Buckets::new(lengths);
-        for (topic, word) in found {
+        for (topic, word) in topic_words {
             words.push(topic as usize, word);
         }
         Ok(Self { words, counts })
@@ -162,12 +162,12 @@ fn set_bit(words: &mut [u64], topic: u32, bit: usize) -> bool {
 
 /// One bit for each of the 64 members from index `64 * index` on.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-struct Word {
+struct BitsetWord {
     index: u32,
     bits: u64,
 }
 
-impl Word {
+impl BitsetWord {
     /// A sentinel whose index is greater than that of any other word.
     const END: Self = Self { index: u32::MAX, bits: 0 };
 }
@@ -177,7 +177,7 @@ impl Word {
 pub(super) struct MemberSet<'a> {
     len: u32,
     /// The words that are not empty, in ascending order.
-    words: &'a [Word],
+    words: &'a [BitsetWord],
 }
 
 impl<'a> MemberSet<'a> {
@@ -187,7 +187,7 @@ impl<'a> MemberSet<'a> {
 
     /// The members in ascending order.
     pub(super) fn iter(self) -> impl Iterator<Item = u32> {
-        self.words.iter().flat_map(|&Word { index, mut bits }| {
+        self.words.iter().flat_map(|&BitsetWord { index, mut bits }| {
             iter::from_fn(move || {
                 let lowest = bits.trailing_zeros();
                 bits &= bits.checked_sub(1)?;
@@ -197,15 +197,15 @@ impl<'a> MemberSet<'a> {
     }
 
     pub(super) fn cursor(self) -> Cursor<'a> {
-        let (&word, rest) = self.words.split_first().unwrap_or((&Word::END, &[]));
+        let (&word, rest) = self.words.split_first().unwrap_or((&BitsetWord::END, &[]));
         Cursor { word, rest }
     }
 }
 
 /// Looks up members of a set in ascending order, in one pass over the set.
 pub(super) struct Cursor<'a> {
-    word: Word,
-    rest: &'a [Word],
+    word: BitsetWord,
+    rest: &'a [BitsetWord],
 }
 
 impl Cursor<'_> {
@@ -213,7 +213,7 @@ impl Cursor<'_> {
     pub(super) fn seek(&mut self, member: u32) -> bool {
         let (index, bit) = (member / u64::BITS, member % u64::BITS);
         while self.word.index < index {
-            self.word = self.rest.split_off_first().copied().unwrap_or(Word::END);
+            self.word = self.rest.split_off_first().copied().unwrap_or(BitsetWord::END);
         }
         self.word.index == index && self.word.bits & (1 << bit) != 0
     }

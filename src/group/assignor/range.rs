@@ -16,7 +16,7 @@ pub(super) fn assign(group: &GroupSpec<'_>) -> Result<GroupAssignment, AssignorE
     let mut splitters: Vec<RangeSplitter<'_>> = owners
         .by_topic()
         .zip(subscribers)
-        .map(|(rest, subscribers)| RangeSplitter::new(rest, subscribers))
+        .map(|(unassigned, subscribers)| RangeSplitter::new(unassigned, subscribers))
         .collect();
     let mut sizes = vec![0; group.members.len()];
     for (index, member) in order {
@@ -36,8 +36,8 @@ pub(super) fn assign(group: &GroupSpec<'_>) -> Result<GroupAssignment, AssignorE
 /// Splits a topic into one range for each subscriber.
 struct RangeSplitter<'a> {
     /// The owners of the partitions that are not in a range yet.
-    rest: &'a mut [u32],
-    share: usize,
+    unassigned: &'a mut [u32],
+    min_quota: usize,
     /// How many of the next ranges get one partition more than the share.
     extra: usize,
 }
@@ -45,16 +45,16 @@ struct RangeSplitter<'a> {
 impl<'a> RangeSplitter<'a> {
     fn new(owners: &'a mut [u32], subscribers: u32) -> Self {
         let ranges = subscribers.max(1) as usize;
-        Self { share: owners.len() / ranges, extra: owners.len() % ranges, rest: owners }
+        Self { min_quota: owners.len() / ranges, extra: owners.len() % ranges, unassigned: owners }
     }
 
     fn next_range(&mut self) -> Option<&'a mut [u32]> {
-        if self.rest.is_empty() {
+        if self.unassigned.is_empty() {
             return None;
         }
-        let size = self.share + usize::from(self.extra > 0);
+        let size = self.min_quota + usize::from(self.extra > 0);
         self.extra = self.extra.saturating_sub(1);
-        self.rest.split_off_mut(..size)
+        self.unassigned.split_off_mut(..size)
     }
 }
 

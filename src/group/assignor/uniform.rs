@@ -17,18 +17,18 @@ pub(super) fn assign_homogeneous(group: &GroupSpec<'_>) -> Result<GroupAssignmen
     let members = group.members;
     let Some(first) = members.get(..1) else { return Ok(GroupAssignment::default()) };
     let mut owners = Owners::new(group.topics, &count_subscribers(group.topics, first)?);
-    let share = owners.len() / members.len();
+    let min_quota = owners.len() / members.len();
     // The number of members that get one extra partition.
     let mut extra = owners.len() % members.len();
-    let mut sizes = vec![share; members.len()];
+    let mut sizes = vec![min_quota; members.len()];
     let mut surplus = Vec::new();
     let mut unfilled = Vec::new();
     for ((index, member), size) in (0..).zip(members).zip(&mut sizes) {
-        let quota = share + usize::from(extra > 0);
+        let quota = min_quota + usize::from(extra > 0);
         let owned = keep_owned(&mut owners, index, member.owned, quota, &mut surplus);
         // A member that does not already own an extra partition leaves it to a later member that
         // may own one, unless every remaining member has to take an extra partition.
-        if extra > 0 && (owned > share || members.len() - index as usize <= extra) {
+        if extra > 0 && (owned > min_quota || members.len() - index as usize <= extra) {
             *size += 1;
             extra -= 1;
         }
@@ -83,7 +83,7 @@ fn fill(owners: &mut [u32], unfilled: &[(u32, usize)], surplus: &[usize]) {
 /// The maximum number of balancing passes over all topics. With long chains of overlapping
 /// subscriptions, partition counts may still differ by two afterwards. The next assignment
 /// continues the balancing.
-const ROUNDS: usize = 16;
+const MAX_BALANCE_ROUNDS: usize = 16;
 
 /// Assigns partitions when the members' subscriptions may differ.
 pub(super) fn assign_heterogeneous(
@@ -111,14 +111,14 @@ pub(super) fn assign_heterogeneous(
     }
 
     // The topic that was changed last: when it is reached again, nothing has moved since.
-    let mut last = None;
-    'rounds: for _ in 0..ROUNDS {
+    let mut last_changed = None;
+    'rounds: for _ in 0..MAX_BALANCE_ROUNDS {
         for (index, topic) in topics.iter_mut().enumerate() {
-            if last == Some(index) {
+            if last_changed == Some(index) {
                 break 'rounds;
             }
-            if balancer.balance(topic.subscribers, topic.owners) || last.is_none() {
-                last = Some(index);
+            if balancer.balance(topic.subscribers, topic.owners) || last_changed.is_none() {
+                last_changed = Some(index);
             }
         }
     }

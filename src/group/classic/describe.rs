@@ -83,7 +83,7 @@ impl<'a> ClassicGroupView<'a> {
 #[non_exhaustive]
 pub struct InspectedClassicGroup<'a> {
     pub group_id: &'a str,
-    /// The serial number of the group's incarnation, which is never reused.
+    /// The serial number of the group, which is never reused.
     pub born: u64,
     pub state: ClassicGroupState,
     pub changed: Option<Timestamp>,

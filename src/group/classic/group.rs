@@ -12,7 +12,7 @@ use super::protocols::{Protocol, protocols_bytes};
 use super::request::{ClassicGroupError, JoinAnswer, JoinGroup, SyncAnswer, SyncGroup};
 use crate::group::heap::{self, HeapSize};
 use crate::group::runtime::{
-    GroupKey, Incarnation, MemberKey, Records, TimeoutKind, Timer, TimerKey, Timers, Usage,
+    GroupIdentity, GroupKey, MemberKey, Records, TimeoutKind, Timer, TimerKey, Timers, Usage,
 };
 use crate::request_id::RequestId;
 use crate::time::{Monotonic, Timestamp};
@@ -251,7 +251,7 @@ pub(in crate::group) trait ClassicRuntime {
 
 /// A handle to a classic group: the group and everything else that one operation borrows.
 pub(in crate::group) struct ClassicGroupMut<'c> {
-    pub(in crate::group) incarnation: Incarnation,
+    pub(in crate::group) identity: GroupIdentity,
     pub(in crate::group) id: &'c str,
     pub(in crate::group) group: &'c mut ClassicGroup,
     pub(in crate::group) config: &'c ClassicConfig,
@@ -269,14 +269,14 @@ impl ClassicGroupMut<'_> {
         self.group.state_time = Some(self.time);
         if state == ClassicGroupState::Empty {
             self.group.oversized_assignment_bytes = None;
-            self.emptied.push(self.incarnation.key);
+            self.emptied.push(self.identity.key);
         }
     }
 
     /// Sets the session deadline to `ms` from now. O(1) unless the deadline moves earlier, then
     /// O(log timers).
     pub(super) fn set_session(&mut self, key: MemberKey, ms: i32) {
-        let timer = session_timer(self.incarnation.key, key);
+        let timer = session_timer(self.identity.key, key);
         let at = self.now.saturating_add(ms.into());
         if let Some(slot) = self.group.members.slot_mut(key) {
             self.runtime.timers().set(&mut slot.session, timer, at);
@@ -296,7 +296,7 @@ impl ClassicGroupMut<'_> {
     pub(in crate::group) fn restore_sessions(&mut self) {
         self.group.members.each_slot(|key, slot| {
             if slot.session.is_none() {
-                let timer = session_timer(self.incarnation.key, key);
+                let timer = session_timer(self.identity.key, key);
                 let at = self.now.saturating_add(slot.session_timeout_ms.into());
                 self.runtime.timers().set(&mut slot.session, timer, at);
             }
@@ -311,7 +311,7 @@ impl ClassicGroupMut<'_> {
 
     /// Sets the deadline of the current join or sync phase to `ms` from now.
     pub(super) fn set_phase_timer(&mut self, ms: i32) {
-        let key = TimerKey::Group(self.incarnation.key);
+        let key = TimerKey::Group(self.identity.key);
         let at = self.now.saturating_add(ms.into());
         self.runtime.timers().set(&mut self.group.phase_timer, key, at);
     }

@@ -20,10 +20,10 @@ use crate::random::Random;
 use crate::request_id::RequestId;
 
 /// The first `JoinGroup` version that gets `MEMBER_ID_REQUIRED` for an empty member id (KIP-394).
-pub(in crate::group) const MEMBER_ID_REQUIRED: i16 = 4;
+pub(in crate::group) const MEMBER_ID_REQUIRED_VERSION: i16 = 4;
 
 /// The first `JoinGroup` version whose response has `SkipAssignment`.
-pub(in crate::group) const SKIP_ASSIGNMENT: i16 = 9;
+pub(in crate::group) const SKIP_ASSIGNMENT_VERSION: i16 = 9;
 
 /// The timeout of a new member's first `JoinGroup`, regardless of its session timeout.
 const NEW_MEMBER_JOIN_TIMEOUT_MS: i32 = 300_000;
@@ -73,8 +73,8 @@ impl ClassicConfig {
 pub(in crate::group) const fn check_first_protocols(
     join: &JoinGroup<'_>,
 ) -> Result<(), ClassicGroupError> {
-    let has_some = !join.protocol_type.is_empty() && !join.protocols.is_empty();
-    if has_some { Ok(()) } else { Err(ClassicGroupError::Protocols) }
+    let has_protocols = !join.protocol_type.is_empty() && !join.protocols.is_empty();
+    if has_protocols { Ok(()) } else { Err(ClassicGroupError::Protocols) }
 }
 
 impl ClassicGroupMut<'_> {
@@ -159,7 +159,7 @@ impl ClassicGroupMut<'_> {
         if let Some(key) = join.instance_id.and_then(|it| self.group.members.find_instance(it)) {
             return Some(self.rejoin_static_member(key, id, request, join));
         }
-        if join.instance_id.is_some() || join.version < MEMBER_ID_REQUIRED {
+        if join.instance_id.is_some() || join.version < MEMBER_ID_REQUIRED_VERSION {
             return Some(self.add(&id, request, join));
         }
         if self.group.members.pending() >= self.config.pending_members_max
@@ -219,7 +219,7 @@ impl ClassicGroupMut<'_> {
             self.respond_to_join(Awaiting::new(request), response);
             return None;
         }
-        self.update(key, request, join);
+        self.update_member(key, request, join);
         self.rebalance_or_complete(if is_leader {
             "the leader has rejoined"
         } else {
@@ -229,7 +229,7 @@ impl ClassicGroupMut<'_> {
     }
 
     /// Updates a member's metadata, and stores `request` as its awaiting `JoinGroup`.
-    fn update(&mut self, key: MemberKey, request: RequestId, join: &JoinGroup<'_>) {
+    fn update_member(&mut self, key: MemberKey, request: RequestId, join: &JoinGroup<'_>) {
         let old = self.group.members.update(key, join, Awaiting::new(request));
         // Deviation: Kafka never responds to the superseded request.
         if let Some(old) = old {
@@ -245,7 +245,7 @@ impl ClassicGroupMut<'_> {
     /// sync, and then rebalances.
     fn replace_static_member(&mut self, key: MemberKey, id: &Arc<str>) -> Option<MemberKey> {
         let slot = self.group.members.slot(key)?;
-        let (old_id, session_ms) = (slot.id.clone(), slot.session_timeout_ms);
+        let (old_id, session_timeout_ms) = (slot.id.clone(), slot.session_timeout_ms);
         let fenced = ClassicGroupError::FencedInstance;
         if let Some(awaiting) = self.group.members.set_join(key, None) {
             self.respond_to_join(awaiting, JoinAnswer::error(fenced, Some(old_id)));
@@ -255,12 +255,12 @@ impl ClassicGroupMut<'_> {
         }
         self.cancel_session(key);
         let member = self.group.members.remove(key)?;
-        let renamed = self.group.members.insert(id, session_ms, *member);
+        let new_key = self.group.members.insert(id, session_timeout_ms, *member);
         if self.group.is_leader(key) {
-            self.group.leader = Some(renamed);
+            self.group.leader = Some(new_key);
         }
-        self.set_session(renamed, session_ms);
-        Some(renamed)
+        self.set_session(new_key, session_timeout_ms);
+        Some(new_key)
     }
 
     /// Handles a static member that rejoins with an empty member id, as after a restart.
@@ -274,9 +274,9 @@ impl ClassicGroupMut<'_> {
         let members = &self.group.members;
         let old_leader = self.group.leader_id();
         let old_id = members.slot(key).map_or_else(|| id.clone(), |slot| slot.id.clone());
-        let session_ms = members.slot(key).map_or(0, |slot| slot.session_timeout_ms);
+        let session_timeout_ms = members.slot(key).map_or(0, |slot| slot.session_timeout_ms);
         let member = members.member(key);
-        let old_timeouts = (session_ms, member.map_or(0, |member| member.rebalance_timeout_ms));
+        let old_timeouts = (session_timeout_ms, member.map_or(0, |it| it.rebalance_timeout_ms));
         let old_protocols = member.map(|member| member.protocols.clone()).unwrap_or_default();
         let (group, instance) = (self.id, join.instance_id);
         info!(group, instance, member = &*id, fenced = &*old_id, "a static member has rejoined");
@@ -284,7 +284,7 @@ impl ClassicGroupMut<'_> {
         if let Some(member) = self.group.members.member_mut(key) {
             member.is_new = false;
         }
-        self.update(key, request, join);
+        self.update_member(key, request, join);
         if let Some(downgrade) = &mut self.group.downgrade {
             downgrade.has_new_static_id = true;
         }
@@ -296,7 +296,7 @@ impl ClassicGroupMut<'_> {
             return ClassicEvent::Awaiting { key, request };
         }
         self.write_group();
-        let can_skip_assignment = join.version >= SKIP_ASSIGNMENT;
+        let can_skip_assignment = join.version >= SKIP_ASSIGNMENT_VERSION;
         let rejoin = StaticRejoin {
             request,
             key,

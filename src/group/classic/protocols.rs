@@ -81,8 +81,8 @@ impl ProtocolCounts {
     }
 
     /// Copies a request's protocols for [`add`](Self::add), reusing the `Arc` of each known name.
-    pub(in crate::group) fn to_protocols(&self, listed: &[GroupProtocol<'_>]) -> Vec<Protocol> {
-        let protocols = listed.iter().map(|&GroupProtocol { name, metadata }| {
+    pub(in crate::group) fn to_protocols(&self, requested: &[GroupProtocol<'_>]) -> Vec<Protocol> {
+        let protocols = requested.iter().map(|&GroupProtocol { name, metadata }| {
             let shared_name = self.counts.get_key_value(name).map(|(name, _)| name.clone());
             Protocol::new(shared_name.unwrap_or_else(|| name.into()), metadata)
         });
@@ -122,13 +122,13 @@ impl ProtocolCounts {
         }
     }
 
-    /// Replaces a member's `protocols` with `listed`, and updates the counts. O(protocols).
+    /// Replaces a member's `protocols` with `requested`, and updates the counts. O(protocols).
     pub(in crate::group) fn replace(
         &mut self,
         protocols: &mut Vec<Protocol>,
-        listed: &[GroupProtocol<'_>],
+        requested: &[GroupProtocol<'_>],
     ) {
-        let new = self.to_protocols(listed);
+        let new = self.to_protocols(requested);
         self.add(&new);
         self.remove(&core::mem::replace(protocols, new));
     }
@@ -152,16 +152,16 @@ where
     M: IntoIterator<Item: IntoIterator<Item = &'a str>> + Clone,
 {
     let mut counts = BTreeMap::<&str, (usize, usize)>::new();
-    let mut seen = 0;
+    let mut member_count = 0;
     for names in members.clone() {
-        seen += 1;
+        member_count += 1;
         for name in names {
             let (count, last) = counts.entry(name).or_default();
-            *count += usize::from(*last != seen);
-            *last = seen;
+            *count += usize::from(*last != member_count);
+            *last = member_count;
         }
     }
-    elect(members, |name| counts.get(name).is_some_and(|&(count, _)| count == seen))
+    elect(members, |name| counts.get(name).is_some_and(|&(count, _)| count == member_count))
 }
 
 /// Returns the winner when each member votes for its first candidate protocol. O(names × log
@@ -179,12 +179,12 @@ pub(in crate::group) fn elect<'a>(
             votes.entry(name).or_insert((0, earlier)).0 += 1;
         }
     }
-    let rank = |&(name, (votes, earlier)): &_| (Reverse(votes), bucket(name), earlier);
+    let rank = |&(name, (votes, earlier)): &_| (Reverse(votes), java_bucket(name), earlier);
     votes.into_iter().min_by_key(rank).map(|(name, _)| name)
 }
 
 /// The bucket of a name in a Java `HashMap` of 16 buckets, whose order breaks ties in Kafka.
-fn bucket(name: &str) -> u32 {
+fn java_bucket(name: &str) -> u32 {
     let hash = java_hash(name).cast_unsigned();
     (hash ^ (hash >> 16)) & 15
 }
@@ -283,9 +283,9 @@ mod tests {
 
     #[test]
     fn ties_are_broken_in_java_hash_map_order() {
-        let buckets = ["sticky", "range", "roundrobin", "cooperative-sticky"].map(bucket);
+        let buckets = ["sticky", "range", "roundrobin", "cooperative-sticky"].map(java_bucket);
         assert_eq!(buckets, [8, 9, 10, 15]);
-        let buckets = ["compatible", "eager", "connect", "sessioned"].map(bucket);
+        let buckets = ["compatible", "eager", "connect", "sessioned"].map(java_bucket);
         assert_eq!(buckets, [2, 4, 14, 15]);
         for members in
             [[["range", "sticky"], ["sticky", "range"]], [["sticky", "range"], ["range", "sticky"]]]
@@ -293,7 +293,7 @@ mod tests {
             assert_eq!(select_protocol(members), Some("sticky"));
         }
         // In the same bucket, the name that got its first vote earlier wins.
-        assert_eq!((bucket("a"), bucket("q")), (1, 1));
+        assert_eq!((java_bucket("a"), java_bucket("q")), (1, 1));
         assert_eq!(select_protocol([["q", "a"], ["a", "q"]]), Some("q"));
     }
 

@@ -227,7 +227,7 @@ impl ClassicGroupMut<'_> {
     /// does not know a static member's new member id, and fences the member.
     fn awaits_downgrade(&self) -> bool {
         self.group.downgrade.is_some_and(|it| it.has_new_static_id)
-            && self.runtime.is_uncommitted(self.incarnation.key)
+            && self.runtime.is_uncommitted(self.identity.key)
     }
 
     /// If the leader has not rejoined, makes the oldest rejoined member the leader.

@@ -124,16 +124,16 @@ pub(in crate::group) fn load_classic_group(
         }
         let protocols =
             protocol.iter().map(|name| Protocol::new(name.clone(), member.subscription));
-        let session_ms = member.session_timeout_ms;
+        let session_timeout_ms = member.session_timeout_ms;
         let mut member = Member::new(
             instance_id,
             (&*string(member.client_id), &*string(member.client_host)),
-            rebalance_timeout(member.rebalance_timeout_ms, session_ms),
+            rebalance_timeout(member.rebalance_timeout_ms, session_timeout_ms),
             protocols.collect(),
             Bytes::copy_from_slice(member.assignment),
         );
         member.is_loaded = true;
-        members.insert(&id, session_ms, member);
+        members.insert(&id, session_timeout_ms, member);
     }
     let leader = record.leader.map(string).and_then(|leader| members.find(&leader));
     group.leader = leader.or_else(|| members.first());

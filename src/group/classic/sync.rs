@@ -66,8 +66,8 @@ impl ClassicGroupMut<'_> {
         sync: &SyncGroup<'_>,
     ) -> Result<(), ClassicGroupError> {
         let group = &*self.group;
-        let differs = |sent: Option<&str>, ours: Option<&str>| {
-            sent.zip(ours).is_some_and(|(sent, ours)| sent != ours)
+        let differs = |sent: Option<&str>, stored: Option<&str>| {
+            sent.zip(stored).is_some_and(|(sent, stored)| sent != stored)
         };
         if differs(sync.protocol_type, group.protocol_type.as_deref()) {
             return Err(ClassicGroupError::Protocols);
@@ -76,9 +76,9 @@ impl ClassicGroupMut<'_> {
             return Ok(());
         }
         let member = group.members.member(key).zip(sync.protocol);
-        let is_listed = member.is_some_and(|(member, name)| member.metadata(name).is_some());
+        let is_supported = member.is_some_and(|(member, name)| member.metadata(name).is_some());
         let has_not_joined = member.is_some_and(|(it, _)| it.is_loaded && it.is_sync_pending());
-        if has_not_joined || group.downgrade.is_some_and(|it| is_listed || it.is_loaded) {
+        if has_not_joined || group.downgrade.is_some_and(|it| is_supported || it.is_loaded) {
             return Err(ClassicGroupError::Rebalancing);
         }
         Err(ClassicGroupError::Protocols)

@@ -76,11 +76,11 @@ impl ConsumerConfig {
     }
 
     pub(super) fn preferred_index(&self, group: &ConsumerGroup) -> Option<usize> {
-        let (mut most, mut preferred) = (0, (!self.assignors.is_empty()).then_some(0));
+        let (mut max_votes, mut preferred) = (0, (!self.assignors.is_empty()).then_some(0));
         for (name, votes) in group.typed.votes.iter() {
             let index = self.assignors.iter().position(|known| known.name == *name);
-            if index.is_some() && votes > most {
-                (most, preferred) = (votes, index);
+            if index.is_some() && votes > max_votes {
+                (max_votes, preferred) = (votes, index);
             }
         }
         preferred

@@ -259,7 +259,7 @@ impl GroupType for Consumer {
             && metadata().filter_map(MemberMetadata::regex).all(has_regex)
             && group.members().all(|(_, member)| {
                 let (owned, topics) = (member.assignment().owned(), &member.metadata().topics);
-                owned.take(DEBUG_CHECK_MAX_MEMBERS).all(|owned| !group.is_free(owned.partition))
+                owned.take(DEBUG_CHECK_MAX_MEMBERS).all(|owned| !group.is_unowned(owned.partition))
                     && topics
                         .iter()
                         .take(DEBUG_CHECK_MAX_MEMBERS)
@@ -418,7 +418,7 @@ impl ConsumerGroup {
     }
 
     /// Whether no member owns this partition. O(1).
-    pub(in crate::group) fn is_free(&self, partition: TopicIdPartition) -> bool {
+    pub(in crate::group) fn is_unowned(&self, partition: TopicIdPartition) -> bool {
         !self.typed.owners.contains_key(&partition)
     }
 

@@ -20,7 +20,7 @@ use crate::group::assignor::{
 use crate::group::member_id::generate_member_id;
 use crate::group::modern::{
     Change, GroupType, JOIN_EPOCH, Member, MemberState, MetadataRecord, ModernError, Removal,
-    Sender, TargetRecord,
+    Requester, TargetRecord,
 };
 use crate::group::name_order::compare_names;
 use crate::group::runtime::{MemberKey, RecordsSize};
@@ -56,9 +56,9 @@ impl ConsumerGroupMut<'_> {
         random: &mut dyn Random,
     ) -> Result<ConsumerHeartbeatAnswer, ConsumerGroupError> {
         let joins = heartbeat.member_epoch == JOIN_EPOCH;
-        let (group, max_size) = (&*self.group, self.context.config.modern.max_size);
-        let sender = group.sender(heartbeat.member_id, heartbeat.instance_id, joins, max_size)?;
-        if let Sender::Member(member) = sender {
+        let (group, max) = (&*self.group, self.context.config.modern.max_size);
+        let requester = group.requester(heartbeat.member_id, heartbeat.instance_id, joins, max)?;
+        if let Requester::Member(member) = requester {
             group.check_epoch(member, heartbeat.member_epoch, |it| {
                 heartbeat.owns_only_assigned(it)
             })?;
@@ -71,7 +71,7 @@ impl ConsumerGroupMut<'_> {
 
         let compiles = heartbeat.expression.is_none_or(|regex| regex.compiles);
         let update =
-            self.update_metadata(request, sender, member_id, compiles, |before| match before {
+            self.update_metadata(request, requester, member_id, compiles, |before| match before {
                 Some(before) => before.updated(heartbeat),
                 None => MemberMetadata::blank().updated(heartbeat),
             })?;
@@ -96,15 +96,15 @@ impl ConsumerGroupMut<'_> {
     pub(in crate::group) fn update_metadata(
         &mut self,
         request: RequestId,
-        sender: Sender,
+        requester: Requester,
         member_id: &str,
         compiles: bool,
         updated: impl FnOnce(Option<&MemberMetadata>) -> Option<MemberMetadata>,
     ) -> Result<MemberUpdate, ConsumerGroupError> {
-        let (key, lacks_target, mut bump) = match sender {
-            Sender::Member(key) => (Some(key), false, None),
-            Sender::New => (None, false, None),
-            Sender::Replaces(former) => {
+        let (key, lacks_target, mut bump) = match requester {
+            Requester::Member(key) => (Some(key), false, None),
+            Requester::New => (None, false, None),
+            Requester::Replaces(former) => {
                 let member = self.group.member(former).ok_or(ConsumerGroupError::NoMember)?;
                 let lacks_target = member.target_record().is_none();
                 let has_displaced = self.replace_member(former, member_id, |group, other| {
@@ -212,7 +212,7 @@ impl ConsumerGroupMut<'_> {
             topic.is_some_and(|name| group.member_subscribes_to(member.metadata(), name))
         };
         let before = member.assignment();
-        let next = reconcile(before, &target, subscribes_to, |partition| group.is_free(partition));
+        let next = reconcile(before, &target, subscribes_to, |it| group.is_unowned(it));
         let Some(next) = next.map_err(|_| ConsumerGroupError::UnknownState)? else {
             return Ok(false);
         };
@@ -441,21 +441,21 @@ impl TargetRecord for Target {
 struct AssignorInput<'g> {
     group: &'g ConsumerGroup,
     /// The subscribed topics that exist, sorted by name.
-    existing: Vec<TopicView<'g>>,
+    topics_by_name: Vec<TopicView<'g>>,
     topics: Vec<TopicSpec>,
 }
 
 impl<'g> AssignorInput<'g> {
     fn new(group: &'g ConsumerGroup, image: &'g dyn MetadataImage) -> Self {
-        let existing: Vec<_> =
+        let topics_by_name: Vec<_> =
             group.typed.topics().filter_map(|it| image.topic_by_name(it)).collect();
         let spec = |topic: &TopicView<'_>| TopicSpec {
             id: topic.id(),
             partitions: u32::try_from(topic.partition_count()).ok(),
         };
-        let mut topics: Vec<_> = existing.iter().map(spec).collect();
+        let mut topics: Vec<_> = topics_by_name.iter().map(spec).collect();
         sort_by_key(&mut topics, |topic| topic.id);
-        Self { group, existing, topics }
+        Self { group, topics_by_name, topics }
     }
 
     fn topic_index(&self, id: TopicId) -> Option<u32> {
@@ -467,8 +467,8 @@ impl<'g> AssignorInput<'g> {
     fn subscription(&self, member: &MemberMetadata) -> Vec<u32> {
         let names = member.topics.iter().chain(self.group.regex_topics(member).unwrap_or_default());
         let indexes = names.filter_map(|name| {
-            let index = self.existing.binary_search_by(|topic| topic.name().cmp(name));
-            self.topic_index(self.existing.get(index.ok()?)?.id())
+            let index = self.topics_by_name.binary_search_by(|topic| topic.name().cmp(name));
+            self.topic_index(self.topics_by_name.get(index.ok()?)?.id())
         });
         let mut indexes: Vec<u32> = indexes.collect();
         indexes.sort_unstable();

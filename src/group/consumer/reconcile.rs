@@ -101,7 +101,7 @@ fn advance(
     subscribes_to: impl Fn(TopicId) -> bool,
     is_free: impl Fn(TopicIdPartition) -> bool,
 ) -> CurrentAssignment {
-    let is_free = |wanted| is_free(wanted) || find(&member.pending, wanted).is_some();
+    let is_free = |partition| is_free(partition) || find(&member.pending, partition).is_some();
     let partitions_with = |kinds: &'static [Transition]| {
         let all = transitions(member, target, &subscribes_to, &is_free);
         all.filter_map(|(owned, transition)| kinds.contains(&transition).then_some(owned))
@@ -142,18 +142,21 @@ fn transitions<'a>(
     let topics = target.partitions.chunk_by(|one, next| one.topic_id == next.topic_id);
     let subscribed =
         topics.filter(|topic| topic.first().is_some_and(|first| subscribes_to(first.topic_id)));
-    let mut wanted = subscribed.flatten().copied().peekable();
+    let mut target_partitions = subscribed.flatten().copied().peekable();
     let mut assigned = member.assigned.iter().copied().peekable();
     let epoch = target.epoch;
     iter::from_fn(move || {
-        let next = wanted.peek().copied();
+        let next = target_partitions.peek().copied();
         if let Some(owned) =
             assigned.next_if(|owned| next.is_none_or(|next| owned.partition <= next))
         {
-            let is_wanted = wanted.next_if_eq(&owned.partition).is_some();
-            return Some((owned, if is_wanted { Transition::Kept } else { Transition::Revoked }));
+            let is_in_target = target_partitions.next_if_eq(&owned.partition).is_some();
+            return Some((
+                owned,
+                if is_in_target { Transition::Kept } else { Transition::Revoked },
+            ));
         }
-        let partition = wanted.next()?;
+        let partition = target_partitions.next()?;
         let transition =
             if is_free(partition) { Transition::Gained } else { Transition::Unreleased };
         Some((OwnedPartition { partition, epoch }, transition))
@@ -279,8 +282,8 @@ impl AssignmentRecord for CurrentAssignment {
 pub type OwnedReport<'a> = &'a [(TopicId, &'a [i32])];
 
 /// Finds a partition in a sorted list.
-pub(super) fn find(owned: &[OwnedPartition], wanted: TopicIdPartition) -> Option<&OwnedPartition> {
-    let index = owned.binary_search_by(|owned| owned.partition.cmp(&wanted));
+pub(super) fn find(owned: &[OwnedPartition], key: TopicIdPartition) -> Option<&OwnedPartition> {
+    let index = owned.binary_search_by(|owned| owned.partition.cmp(&key));
     owned.get(index.ok()?)
 }
 

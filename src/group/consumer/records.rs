@@ -139,7 +139,7 @@ impl<'a> Change<'a, Consumer> {
                 GroupRecord::ConsumerGroupMemberMetadata { group_id, member_id: id.into(), value }
             }
             Self::Target(id, ref target) => {
-                columns = Columns::new(target.iter().flatten().map(|&it| (it, None)));
+                columns = PartitionColumns::new(target.iter().flatten().map(|&it| (it, None)));
                 partitions = columns.by_topic();
                 let (member_id, partitions) = (id.into(), (&*partitions).into());
                 let value = target
@@ -149,11 +149,11 @@ impl<'a> Change<'a, Consumer> {
             }
             Self::Assignment(id, ref member) => {
                 let of = |list: &[OwnedPartition]| {
-                    Columns::new(list.iter().map(|it| (it.partition, Some(it.epoch))))
+                    PartitionColumns::new(list.iter().map(|it| (it.partition, Some(it.epoch))))
                 };
                 let (member_id, member) = (id.into(), member.as_ref());
                 owned = member.map(|it| [of(&it.assigned), of(&it.pending)]).unwrap_or_default();
-                lists = owned.each_ref().map(Columns::by_topic);
+                lists = owned.each_ref().map(PartitionColumns::by_topic);
                 let [assigned, revoking] = lists.each_ref().map(|list| (&**list).into());
                 let value = member.map(|member| ConsumerGroupCurrentMemberAssignmentValue {
                     epoch: member.epoch,
@@ -266,13 +266,13 @@ fn decode(topics: &List<'_, AssignedPartitions<'_>>, fallback: i32) -> SharedLis
 
 /// Partitions in the layout of a record: parallel lists of partition indexes and epochs.
 #[derive(Default)]
-struct Columns {
+struct PartitionColumns {
     topics: Vec<(TopicId, Range<usize>)>,
     indexes: Vec<i32>,
     epochs: Vec<i32>,
 }
 
-impl Columns {
+impl PartitionColumns {
     /// `partitions` must be sorted, and either all or none must have an epoch.
     fn new(partitions: impl Iterator<Item = (TopicIdPartition, Option<i32>)>) -> Self {
         let mut columns = Self::default();

@@ -133,11 +133,11 @@ impl ConsumerGroupMut<'_> {
     ) -> Result<(), ConsumerGroupError> {
         let mut resolutions = Vec::new();
         for &(regex, topics) in resolved.topics {
-            let Some(known) = self.group.regex_entry(regex).filter(|it| it.subscribers > 0) else {
+            let Some(entry) = self.group.regex_entry(regex).filter(|it| it.subscribers > 0) else {
                 continue;
             };
             let topics = sorted_topics(topics);
-            let before = known.resolution.as_ref().map(|resolution| &resolution.topics);
+            let before = entry.resolution.as_ref().map(|resolution| &resolution.topics);
             let is_changed = before.map_or(!topics.is_empty(), |before| *before != topics);
             let (version, time) = (resolved.image_offset, resolved.started);
             let resolution = ResolvedRegex { topics, version, time };
@@ -174,11 +174,11 @@ impl ConsumerGroupMut<'_> {
     /// Whether a resolution fits into the memory limit. If not, the regex keeps its current topics,
     /// and the group backs off.
     fn admit_resolution(&mut self, regex: &str, resolution: &ResolvedRegex) -> bool {
-        let checked = self.quota().check(self.group.resolution_growth(regex, resolution));
-        if let Err(limit) = checked {
+        let quota_check = self.quota().check(self.group.resolution_growth(regex, resolution));
+        if let Err(limit) = quota_check {
             warn!(group = self.id, regex, %limit, "a regular expression was not resolved");
             self.backoff.resolution_failed(self.now);
         }
-        checked.is_ok()
+        quota_check.is_ok()
     }
 }

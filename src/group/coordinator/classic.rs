@@ -13,13 +13,13 @@ use crate::error_code::ErrorCode;
 use crate::group::classic::{
     Awaiting, ClassicEvent, ClassicGroup, ClassicGroupError, ClassicGroupMut, ClassicGroupView,
     ClassicResponse, ClassicRuntime, Heartbeat, JoinAnswer, JoinGroup, LeaveAnswer, LeaveGroup,
-    SKIP_ASSIGNMENT, SyncGroup, check_first_protocols,
+    SKIP_ASSIGNMENT_VERSION, SyncGroup, check_first_protocols,
 };
 use crate::group::consumer::{Consumer, ConsumerGroupError};
 use crate::group::migration::{ClassicMemberResponse, JoinOutcome, Upgrade};
 use crate::group::modern::{ModernUndo, Removal, UndoEntry};
 use crate::group::runtime::{
-    GroupEnv, GroupKey, Incarnation, Records, TimeoutKind, TimerKey, Timers, WriteFailure,
+    GroupEnv, GroupIdentity, GroupKey, Records, TimeoutKind, TimerKey, Timers, WriteFailure,
 };
 use crate::request_id::RequestId;
 
@@ -54,7 +54,7 @@ impl ClassicRuntime for GroupRuntime {
 }
 
 /// `GroupTable::get_mut` or `GroupTable::get_mut_for_timers`.
-type GetMut = fn(&mut GroupTable, GroupKey) -> Option<&mut Group>;
+type GroupGetter = fn(&mut GroupTable, GroupKey) -> Option<&mut Group>;
 
 impl GroupCoordinator {
     /// `JoinGroup`: a client becomes a member, or joins the next generation of its group. The
@@ -77,7 +77,7 @@ impl GroupCoordinator {
         };
         let joined = group.and_then(|key| {
             let mut handle = self.classic(key, env)?;
-            Ok(Some(handle.incarnation).zip(handle.join(request, join, env.random)?))
+            Ok(Some(handle.identity).zip(handle.join(request, join, env.random)?))
         });
         let event = joined.unwrap_or_else(|error| {
             let omits_id = matches!(
@@ -161,7 +161,7 @@ impl GroupCoordinator {
                 let quota = self.quota();
                 let mut handle = self.classic(key, env)?;
                 handle.group.sync_growth(sync).map_or(Ok(()), |it| quota.check(it))?;
-                let event = Some(handle.incarnation).zip(handle.sync(request, sync)?);
+                let event = Some(handle.identity).zip(handle.sync(request, sync)?);
                 self.finish_classic_operation(event, env);
                 Ok(())
             }
@@ -271,23 +271,23 @@ impl GroupCoordinator {
 
     fn classic_with(
         &mut self,
-        get_mut: GetMut,
+        get_mut: GroupGetter,
         key: GroupKey,
         env: &GroupEnv<'_>,
     ) -> Result<ClassicGroupMut<'_>, ClassicGroupError> {
         let unknown = ClassicGroupError::UnknownMember;
         let serial = self.groups.get(key).ok_or(unknown)?.serial;
-        self.classic_incarnation(get_mut, Incarnation { key, serial }, env).ok_or(unknown)
+        self.classic_by_identity(get_mut, GroupIdentity { key, serial }, env).ok_or(unknown)
     }
 
-    /// Borrows this incarnation of a classic group, even if its creation was just rolled back.
-    fn classic_incarnation(
+    /// Borrows the classic group with this identity, even if its creation was just rolled back.
+    fn classic_by_identity(
         &mut self,
-        get_mut: GetMut,
-        incarnation: Incarnation,
+        get_mut: GroupGetter,
+        identity: GroupIdentity,
         env: &GroupEnv<'_>,
     ) -> Option<ClassicGroupMut<'_>> {
-        let Incarnation { key, serial } = incarnation;
+        let GroupIdentity { key, serial } = identity;
         let live = get_mut(&mut self.groups, key).filter(|group| group.serial == serial);
         // Changes are rolled back newest first, so `rolled_back` is sorted by descending serial.
         let group = live.or_else(|| {
@@ -296,7 +296,7 @@ impl GroupCoordinator {
         });
         let Some(Group { id, kind: Kind::Classic(group), .. }) = group else { return None };
         Some(ClassicGroupMut {
-            incarnation,
+            identity,
             id,
             group,
             config: &self.config.classic,
@@ -311,7 +311,7 @@ impl GroupCoordinator {
     /// Finishes an operation on a classic group. `event` is set if the response has to wait.
     fn finish_classic_operation(
         &mut self,
-        event: Option<(Incarnation, ClassicEvent)>,
+        event: Option<(GroupIdentity, ClassicEvent)>,
         env: &mut GroupEnv<'_>,
     ) {
         // An `Awaiting` event matters only if a write can still fail.
@@ -325,12 +325,12 @@ impl GroupCoordinator {
     /// replaced: its awaiting requests have had their responses by then.
     pub(super) fn complete_classic(
         &mut self,
-        group: Incarnation,
+        group: GroupIdentity,
         event: ClassicEvent,
         result: Result<(), WriteFailure>,
         env: &GroupEnv<'_>,
     ) {
-        let Some(mut handle) = self.classic_incarnation(GroupTable::get_mut, group, env) else {
+        let Some(mut handle) = self.classic_by_identity(GroupTable::get_mut, group, env) else {
             return;
         };
         let is_stable = handle.complete_event(event, result);
@@ -420,9 +420,8 @@ impl GroupCoordinator {
         env: &GroupEnv<'_>,
     ) -> Result<Vec<LeaveAnswer>, ClassicGroupError> {
         let group = self.groups.get(key).and_then(|group| Consumer::of(&group.kind));
-        let (leavers, responses) = group.ok_or(ClassicGroupError::UnknownMember)?.leavers(leave);
-        if !leavers.is_empty()
-            && self.remove_consumers(key, &leavers, Removal::LeaveGroup, env).is_err()
+        let (keys, responses) = group.ok_or(ClassicGroupError::UnknownMember)?.find_leaving(leave);
+        if !keys.is_empty() && self.remove_consumers(key, &keys, Removal::LeaveGroup, env).is_err()
         {
             return Err(ClassicGroupError::Coordinator { code: ErrorCode::UnknownServerError });
         }
@@ -436,16 +435,16 @@ impl GroupCoordinator {
         result: Result<(), WriteFailure>,
         env: &GroupEnv<'_>,
     ) {
-        let ClassicMemberResponse { request, group, member_id, session_ms, sync_ms, response } =
-            event;
-        let to_cancel = if sync_ms.is_some() { TimeoutKind::Join } else { TimeoutKind::Sync };
-        let handle = self.modern::<Consumer>(group.key, env).filter(|it| it.incarnation == group);
+        let ClassicMemberResponse { request, group, member_id, response, .. } = event;
+        let to_cancel =
+            if event.sync_timeout_ms.is_some() { TimeoutKind::Join } else { TimeoutKind::Sync };
+        let handle = self.modern::<Consumer>(group.key, env).filter(|it| it.identity == group);
         match (handle.and_then(|it| Some((it.group.find(&member_id)?, it))), result) {
             (Some((key, mut handle)), Ok(())) => {
                 handle.cancel_timer(key, to_cancel);
-                handle.set_timer(key, TimeoutKind::Session, session_ms);
-                if let Some(sync_ms) = sync_ms {
-                    handle.set_timer(key, TimeoutKind::Sync, sync_ms);
+                handle.set_timer(key, TimeoutKind::Session, event.session_timeout_ms);
+                if let Some(sync_timeout_ms) = event.sync_timeout_ms {
+                    handle.set_timer(key, TimeoutKind::Sync, sync_timeout_ms);
                 }
             }
             // Deviation: the join may still commit, so start the session timer. Kafka does not.
@@ -462,21 +461,19 @@ impl GroupCoordinator {
     /// Deviation: Kafka retries a rejected removal even if the member has rejoined meanwhile.
     fn cancel_timer_in_undo(
         &mut self,
-        incarnation: Incarnation,
+        identity: GroupIdentity,
         member_id: &str,
         timeout: TimeoutKind,
     ) {
         let timer = self.runtime.journal.undo_entries_mut().find_map(|undo| match undo {
-            Undo::Group { before: Some(group), .. } if group.serial == incarnation.serial => {
+            Undo::Group { before: Some(group), .. } if group.serial == identity.serial => {
                 let Kind::Consumer(group) = &mut group.kind else { return None };
                 let member = group.find(member_id)?;
                 group.timer(member, timeout)
             }
             Undo::Consumer(ModernUndo {
                 group, entry: UndoEntry::MemberRemoved(_, it, _), ..
-            }) if *group == incarnation.key && it.id() == member_id => {
-                Some(it.timers.slot(timeout))
-            }
+            }) if *group == identity.key && it.id() == member_id => Some(it.timers.slot(timeout)),
             _ => None,
         });
         if let Some(timer) = timer {
@@ -535,7 +532,7 @@ impl GroupCoordinator {
     ) -> Option<DeferredEvent> {
         let mut handle = self.finish_downgrade(key, classic, env)?;
         let leader = handle.group.leader?;
-        if !needs_rebalance && join.version >= SKIP_ASSIGNMENT {
+        if !needs_rebalance && join.version >= SKIP_ASSIGNMENT_VERSION {
             let mut response = handle.group.join_response(leader, true);
             response.skip_assignment = true;
             return Some(DeferredEvent::Respond(request, GroupResponse::JoinGroup(response)));
@@ -543,6 +540,6 @@ impl GroupCoordinator {
         handle.group.members.set_join(leader, Some(Awaiting::new(request)));
         handle.rebalance("the group was downgraded");
         let event = ClassicEvent::Awaiting { key: leader, request };
-        Some(DeferredEvent::Classic(handle.incarnation, event))
+        Some(DeferredEvent::Classic(handle.identity, event))
     }
 }

@@ -33,7 +33,7 @@ use crate::group::migration::ClassicMemberResponse;
 use crate::group::modern::{Backoff, FiredTimer};
 use crate::group::offsets::{DueCursor, OffsetStore};
 use crate::group::runtime::{
-    Deadline, GroupEnv, GroupKey, GroupStats, GroupWriteId, GroupWriteKind, Incarnation, Quota,
+    Deadline, GroupEnv, GroupIdentity, GroupKey, GroupStats, GroupWriteId, GroupWriteKind, Quota,
     Runtime, TimerKey, Usage, WriteFailure,
 };
 use crate::group::subscriptions::Subscriptions;
@@ -50,7 +50,7 @@ use table::{Group, GroupTable, Kind};
 enum DeferredEvent {
     /// Sends this response, or an error response of the same API if the write failed.
     Respond(RequestId, GroupResponse),
-    Classic(Incarnation, ClassicEvent),
+    Classic(GroupIdentity, ClassicEvent),
     /// A member timer has fired. The timer is re-armed if the member's removal is rolled back.
     TimerFired(FiredTimer),
     /// Responds to a classic member of a consumer group.
@@ -309,7 +309,7 @@ impl GroupCoordinator {
         while let Some((event, result)) = self.runtime.journal.poll_completed() {
             // Re-arm a fired timer only after a rollback. A timed-out write is not rolled back, so
             // a member that now has the removed member's id is new, and has its own timers.
-            let is_refused =
+            let is_rejected =
                 !matches!(result, Ok(()) | Err(WriteFailure::TimedOut | WriteFailure::Closed));
             match event {
                 DeferredEvent::Respond(request, response) => {
@@ -322,7 +322,7 @@ impl GroupCoordinator {
                 DeferredEvent::DescriptionEpochsWritten(tag) => {
                     self.per_type.streams.queue_written(tag, result.map_err(WriteFailure::code));
                 }
-                DeferredEvent::TimerFired(fired) if is_refused => self.retry_timer(&fired, env),
+                DeferredEvent::TimerFired(fired) if is_rejected => self.retry_timer(&fired, env),
                 DeferredEvent::TimerFired(_) => {}
             }
         }

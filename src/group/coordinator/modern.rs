@@ -18,7 +18,7 @@ use crate::group::heap::HeapSize;
 use crate::group::modern::{
     Change, FiredTimer, GroupType, ModernGroup, ModernGroupMut, ModernSettings, ModernUndo, Removal,
 };
-use crate::group::runtime::{GroupEnv, GroupKey, Incarnation, MemberKey, TimeoutKind};
+use crate::group::runtime::{GroupEnv, GroupIdentity, GroupKey, MemberKey, TimeoutKind};
 use crate::group::streams::{EffectiveConfig, Streams};
 use crate::group::subscriptions::UnusedHash;
 use crate::metadata::ImageChanges;
@@ -148,7 +148,7 @@ impl GroupCoordinator {
             K::context(id, &self.config, &mut self.per_type, &mut self.runtime.effects);
         Some(ModernGroupMut {
             key,
-            incarnation: Incarnation { key, serial: *serial },
+            identity: GroupIdentity { key, serial: *serial },
             id,
             group,
             backoff,

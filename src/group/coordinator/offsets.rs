@@ -24,11 +24,11 @@ use crate::time::Timestamp;
 use crate::topic::TopicIdPartition;
 
 /// The placeholder state timestamp of a group without a group record, until the load finishes.
-const NOT_LOADED: Timestamp = Timestamp::from_millis(i64::MIN);
+const PLACEHOLDER_TIME: Timestamp = Timestamp::from_millis(i64::MIN);
 
 /// The work budget of one `expire_offsets` call, and the extra cost of each group, in offsets.
-const EXPIRATION_OFFSETS: usize = 16_384;
-const EXPIRATION_OFFSETS_PER_GROUP: usize = 32;
+const EXPIRATION_BUDGET: usize = 16_384;
+const EXPIRATION_COST_PER_GROUP: usize = 32;
 
 impl GroupCoordinator {
     /// `OffsetCommit`. O(partitions).
@@ -88,7 +88,7 @@ impl GroupCoordinator {
         {
             handle.renew_session(member);
         }
-        let response = OffsetsAnswer::Commit(committed.map(|(refused, _)| refused));
+        let response = OffsetsAnswer::Commit(committed.map(|(rejected, _)| rejected));
         self.finish_offsets(context.write_kind(), request, response, env);
     }
 
@@ -232,9 +232,9 @@ impl GroupCoordinator {
         self.runtime.journal.store.replay(record, producer_id);
         let Some(id) = record.group_id().as_str() else { return };
         match (self.groups.find_mut(id), self.runtime.journal.store.has_offsets(id.into())) {
-            (None, true) => _ = self.put_simple_group(id, NOT_LOADED),
+            (None, true) => _ = self.put_simple_group(id, PLACEHOLDER_TIME),
             (Some((key, Group { kind: Kind::Classic(group), .. })), false)
-                if group.state_time == Some(NOT_LOADED) =>
+                if group.state_time == Some(PLACEHOLDER_TIME) =>
             {
                 self.runtime.journal.store.mark_deleted(id.into());
                 self.runtime.journal.store.commit_all();
@@ -248,18 +248,18 @@ impl GroupCoordinator {
     /// the retention period of empty groups.
     pub(super) fn finish_offsets_load(&mut self, env: &GroupEnv<'_>) {
         self.runtime.journal.store.loaded();
-        let simple: Vec<Box<str>> = { self.runtime.journal.store.group_ids() }
+        let simple_group_ids: Vec<Box<str>> = { self.runtime.journal.store.group_ids() }
             .filter_map(Text::as_str)
             .filter(|id| self.groups.find(id).is_none())
             .map(Box::from)
             .collect();
-        for id in simple {
+        for id in simple_group_ids {
             self.put_simple_group(&id, env.time);
         }
         self.emptied = self.groups.iter().map(|(key, _)| key).collect();
         for &key in &self.emptied {
             if let Some(Group { kind: Kind::Classic(group), .. }) = self.groups.get_mut(key)
-                && group.state_time == Some(NOT_LOADED)
+                && group.state_time == Some(PLACEHOLDER_TIME)
             {
                 group.state_time = Some(env.time);
             }
@@ -301,14 +301,14 @@ impl GroupCoordinator {
             self.delete_offsets_of_topics(&topics, true, env);
         }
         self.schedule_emptied(env);
-        let (mut due, mut work) = (Vec::<Box<[u8]>>::new(), 0);
+        let (mut due, mut cost) = (Vec::<Box<[u8]>>::new(), 0);
         for (next, id, offsets) in self.runtime.journal.store.due_groups(cursor, env.time) {
-            if work >= EXPIRATION_OFFSETS {
+            if cost >= EXPIRATION_BUDGET {
                 self.expiration_cursor = cursor;
                 break;
             }
             due.push(id.as_bytes().into());
-            work += EXPIRATION_OFFSETS_PER_GROUP + offsets;
+            cost += EXPIRATION_COST_PER_GROUP + offsets;
             cursor = Some(next);
         }
         sort(&mut due);

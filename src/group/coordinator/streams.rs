@@ -26,29 +26,29 @@ use crate::request_id::RequestId;
 /// The coordinator-wide state of streams groups.
 #[derive(Clone, Debug)]
 pub(super) struct StreamsState {
-    default: EffectiveConfig,
+    default_config: EffectiveConfig,
     /// The effective configs of the groups with overrides, by group id.
     overrides: HashMap<Box<str>, EffectiveConfig, FixedState>,
     has_plugin: bool,
     /// The ids of the groups with a `Changed` [`DescriptionEvent`] that the host has not polled.
-    changed: BTreeSet<Box<str>>,
-    written: VecDeque<DescriptionEvent>,
+    changed_ids: BTreeSet<Box<str>>,
+    written_events: VecDeque<DescriptionEvent>,
 }
 
 impl StreamsState {
     pub(super) fn new(config: &GroupConfig) -> Self {
         let streams = config.streams.clone().unwrap_or_default();
         Self {
-            default: streams.with_overrides(StreamsSettings::default()),
+            default_config: streams.with_overrides(StreamsSettings::default()),
             overrides: HashMap::with_hasher(FixedState::with_seed(config.offsets.hash_seed)),
             has_plugin: streams.has_description_plugin,
-            changed: BTreeSet::new(),
-            written: VecDeque::new(),
+            changed_ids: BTreeSet::new(),
+            written_events: VecDeque::new(),
         }
     }
 
     pub(super) fn config(&self, group_id: &str) -> &EffectiveConfig {
-        self.overrides.get(group_id).unwrap_or(&self.default)
+        self.overrides.get(group_id).unwrap_or(&self.default_config)
     }
 
     /// Whether the plugin may store a topology description of the group, which blocks its deletion.
@@ -90,13 +90,13 @@ impl StreamsState {
     pub(super) fn queue_changed<'g>(&mut self, groups: impl IntoIterator<Item = &'g Group>) {
         for group in groups {
             if self.has_plugin && matches!(group.kind, Kind::Streams(_)) {
-                self.changed.insert((*group.id).into());
+                self.changed_ids.insert((*group.id).into());
             }
         }
     }
 
     pub(super) fn queue_written(&mut self, tag: u64, result: Result<(), ErrorCode>) {
-        self.written.push_back(DescriptionEvent::Written { tag, result });
+        self.written_events.push_back(DescriptionEvent::Written { tag, result });
     }
 }
 
@@ -182,7 +182,7 @@ impl GroupCoordinator {
         }
         let mut response = handle.heartbeat(heartbeat)?;
         if is_new {
-            handle.reset_soft_state();
+            handle.reset_transient_state();
         }
         if is_unused_id {
             response.endpoint_epoch = 0;
@@ -271,9 +271,9 @@ impl GroupCoordinator {
     /// every other call, until it returns `None`. `Changed` events come before `Written` events.
     /// O(log n).
     pub fn poll_description_event(&mut self) -> Option<DescriptionEvent> {
-        let StreamsState { changed, written, .. } = &mut self.per_type.streams;
-        let changed = changed.pop_first().map(|group_id| DescriptionEvent::Changed { group_id });
-        changed.or_else(|| written.pop_front())
+        let StreamsState { changed_ids, written_events, .. } = &mut self.per_type.streams;
+        let event = changed_ids.pop_first().map(|group_id| DescriptionEvent::Changed { group_id });
+        event.or_else(|| written_events.pop_front())
     }
 
     /// Replays a record of a streams group.

@@ -18,7 +18,7 @@ use crate::slab::{Named, Registry};
 #[derive(Clone, Debug)]
 pub(super) struct Group {
     pub(super) id: InlineString<40>,
-    /// The serial number of the group's [`Incarnation`](crate::group::runtime::Incarnation).
+    /// The serial number of the group's [`GroupIdentity`](crate::group::runtime::GroupIdentity).
     pub(super) serial: u64,
     pub(super) kind: Kind,
     pub(super) backoff: Backoff,

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use tracing::info;
 
-use super::embedded::{assignment_bytes, known_partitions, member_metadata};
+use super::consumer_protocol::{assignment_bytes, known_partitions, member_metadata};
 use crate::codec::check_short_string;
 use crate::error_code::ErrorCode;
 use crate::group::classic::{
@@ -28,7 +28,7 @@ use crate::time::Timestamp;
 use crate::topic::TopicIdPartition;
 
 /// A member of the classic group, converted for the consumer group.
-struct NewMember {
+struct UpgradedMember {
     id: Box<str>,
     metadata: MemberMetadata,
     /// The partitions that the member was assigned, or may still consume.
@@ -56,7 +56,7 @@ impl Claim {
 
 /// The contents of the consumer group that a classic group is upgraded to.
 pub(in crate::group) struct Upgrade {
-    members: Vec<NewMember>,
+    members: Vec<UpgradedMember>,
     epoch: i32,
     /// The classic group was stable, and all members had received their assignments.
     was_reconciled: bool,
@@ -167,7 +167,7 @@ fn is_fully_assigned(group: &ConsumerGroup, image: &dyn MetadataImage) -> bool {
 /// Returns the converted members sorted by id, and whether any member still owns a partition that
 /// it has to revoke. `None` if a subscription or assignment cannot be decoded, or an assignment has
 /// user data.
-fn convert(group: &ClassicGroup, image: &dyn MetadataImage) -> Option<(Vec<NewMember>, bool)> {
+fn convert(group: &ClassicGroup, image: &dyn MetadataImage) -> Option<(Vec<UpgradedMember>, bool)> {
     let protocol = group.protocol.as_deref().unwrap_or_default();
     let mut slots: Vec<_> = group.members.iter().collect();
     sort_by_key(&mut slots, |&(_, slot, _)| &slot.id);
@@ -189,11 +189,11 @@ fn convert(group: &ClassicGroup, image: &dyn MetadataImage) -> Option<(Vec<NewMe
             classic: Some(Arc::new(classic)),
             ..member_metadata(&subscription)
         };
-        let claims = claims(member, &subscription, image)?;
+        let claims = partition_claims(member, &subscription, image)?;
         claimed.extend(claims.into_iter().map(|(partition, claim)| (partition, index, claim)));
-        Some(NewMember { id: (&*slot.id).into(), metadata, owned: Vec::new() })
+        Some(UpgradedMember { id: (&*slot.id).into(), metadata, owned: Vec::new() })
     });
-    let mut members: Vec<NewMember> = members.collect::<Option<_>>()?;
+    let mut members: Vec<UpgradedMember> = members.collect::<Option<_>>()?;
     sort(&mut claimed);
     let mut has_unrevoked = false;
     for claimants in claimed.chunk_by(|(one, ..), (next, ..)| one == next) {
@@ -213,7 +213,7 @@ fn convert(group: &ClassicGroup, image: &dyn MetadataImage) -> Option<(Vec<NewMe
 /// Deviation: a member owns a partition until its `JoinGroup` no longer reports it. Kafka treats
 /// partitions that are not in the last assignment as free, and gives them to the new member at once
 /// (KAFKA-21684).
-fn claims(
+fn partition_claims(
     member: &Member,
     subscription: &Subscription<'_>,
     image: &dyn MetadataImage,
@@ -277,34 +277,34 @@ impl ConsumerGroupMut<'_> {
             && matches!(policy, MigrationPolicy::Bidirectional | MigrationPolicy::Downgrade)
     }
 
-    /// Begins a downgrade if only classic members remain once `leavers` are removed.
+    /// Begins a downgrade if only classic members remain once `leaving_members` are removed.
     pub(in crate::group) fn downgrade_without(
         &mut self,
-        leavers: &[MemberKey],
+        leaving_members: &[MemberKey],
         removal: Removal,
     ) -> Option<ClassicGroup> {
         let group = &*self.group;
-        let consumers = leavers.iter().filter_map(|&key| group.member(key));
+        let consumers = leaving_members.iter().filter_map(|&key| group.member(key));
         let consumers = consumers.filter(|member| member.metadata().classic.is_none());
         if group.classic_members() + consumers.clone().count() != group.len()
-            || !self.may_downgrade(group.len() - leavers.len())
+            || !self.may_downgrade(group.len() - leaving_members.len())
         {
             return None;
         }
         let fenced = consumers.filter(|_| removal != Removal::Left);
         let mut fenced: Vec<_> = fenced.map(|member| member.id().into()).collect();
         sort(&mut fenced);
-        let mut classic = self.downgrade(leavers, None, group.epoch());
+        let mut classic = self.downgrade(leaving_members, None, group.epoch());
         classic.fenced_consumers = fenced.into();
         Some(classic)
     }
 
     /// Writes the tombstones of the consumer group. Returns the stable classic group that replaces
-    /// it, in which each member has its target assignment. Omits `leavers`, which must be sorted.
-    /// `joiner` is the id of the static member that has rejoined with the classic protocol.
+    /// it, in which each member has its target assignment. Omits `leaving_members`, which must be
+    /// sorted. `joiner` is the id of the static member that rejoined with the classic protocol.
     pub(super) fn downgrade(
         &mut self,
-        leavers: &[MemberKey],
+        leaving_members: &[MemberKey],
         joiner: Option<&str>,
         generation: i32,
     ) -> ClassicGroup {
@@ -317,7 +317,7 @@ impl ConsumerGroupMut<'_> {
         classic.generation = generation;
         classic.downgrade =
             Some(Downgrade { is_loaded: false, has_new_static_id: joiner.is_some() });
-        let has_left = |key| leavers.binary_search(&key).is_ok();
+        let has_left = |key| leaving_members.binary_search(&key).is_ok();
         let others = group.members().filter(|(_, member)| joiner != Some(member.id()));
         let last = group.members().filter(|(_, member)| joiner == Some(member.id()));
         for (key, member) in others.chain(last).filter(|(key, _)| !has_left(*key)) {

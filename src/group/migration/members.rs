@@ -4,21 +4,21 @@ use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use super::embedded::{assignment_bytes, known_partitions, member_metadata};
+use super::consumer_protocol::{assignment_bytes, known_partitions, member_metadata};
 use crate::codec::SHORT_STRING_MAX;
 use crate::error_code::ErrorCode;
 use crate::group::classic::{
     ClassicGroup, ClassicGroupError, ClassicResponse, JoinAnswer, JoinGroup, LeaveAnswer,
-    LeaveGroup, MEMBER_ID_REQUIRED, Protocol, SyncAnswer, SyncGroup, rebalance_timeout,
+    LeaveGroup, MEMBER_ID_REQUIRED_VERSION, Protocol, SyncAnswer, SyncGroup, rebalance_timeout,
 };
 use crate::group::consumer::{
     ClassicMetadata, ConsumerGroup, ConsumerGroupError, ConsumerGroupMut, ConsumerMember,
     MemberMetadata, MigrationPolicy,
 };
 use crate::group::member_id::generate_member_id;
-use crate::group::modern::{MemberState, ModernError, Sender};
+use crate::group::modern::{MemberState, ModernError, Requester};
 use crate::group::protocol::{CONSUMER, Subscription};
-use crate::group::runtime::{Incarnation, MemberKey, TimeoutKind};
+use crate::group::runtime::{GroupIdentity, MemberKey, TimeoutKind};
 use crate::random::Random;
 use crate::request_id::RequestId;
 use crate::sort::sort;
@@ -42,78 +42,78 @@ impl ConsumerGroupMut<'_> {
         join: &JoinGroup<'_>,
         random: &mut dyn Random,
     ) -> Result<JoinOutcome, JoinError> {
-        let refused = |error| (error, None);
+        let rejected = |error| (error, None);
         let group = &*self.group;
         let bytes = join.member_id.len();
         if bytes > SHORT_STRING_MAX {
-            return Err(refused(ClassicGroupError::TextTooLong { bytes }));
+            return Err(rejected(ClassicGroupError::TextTooLong { bytes }));
         }
         if self.context.config.migration == MigrationPolicy::Disabled {
-            return Err(refused(ClassicGroupError::Protocols));
+            return Err(rejected(ClassicGroupError::Protocols));
         }
         let by_id = group.find(join.member_id);
         let by_instance = join.instance_id.and_then(|id| group.find_instance(id));
         let max = self.context.config.modern.max_size;
         group
             .check_size(by_id, by_instance, max)
-            .map_err(|_| refused(ClassicGroupError::Full { max }))?;
+            .map_err(|_| rejected(ClassicGroupError::Full { max }))?;
         let is_compatible = join.protocol_type == CONSUMER
             && join.protocols.iter().any(|protocol| group.supports_classic_protocol(protocol.name));
         if !is_compatible {
-            return Err(refused(ClassicGroupError::Protocols));
+            return Err(rejected(ClassicGroupError::Protocols));
         }
         let generated_id = join.member_id.is_empty().then(|| generate_member_id(random));
         if let Some(id) = &generated_id
             && join.instance_id.is_none()
-            && join.version >= MEMBER_ID_REQUIRED
+            && join.version >= MEMBER_ID_REQUIRED_VERSION
         {
             return Err((ClassicGroupError::MemberIdRequired, Some((&**id).into())));
         }
-        let sender = match (join.instance_id, by_instance) {
-            (None, _) => by_id.map_or(Sender::New, Sender::Member),
-            (Some(_), None) if generated_id.is_some() => Sender::New,
-            (Some(_), None) => return Err(refused(ClassicGroupError::UnknownMember)),
-            (Some(_), Some(owner)) if generated_id.is_some() => Sender::Replaces(owner),
-            (Some(_), Some(owner)) if by_id == Some(owner) => Sender::Member(owner),
-            (Some(_), Some(_)) => return Err(refused(ClassicGroupError::FencedInstance)),
+        let requester = match (join.instance_id, by_instance) {
+            (None, _) => by_id.map_or(Requester::New, Requester::Member),
+            (Some(_), None) if generated_id.is_some() => Requester::New,
+            (Some(_), None) => return Err(rejected(ClassicGroupError::UnknownMember)),
+            (Some(_), Some(owner)) if generated_id.is_some() => Requester::Replaces(owner),
+            (Some(_), Some(owner)) if by_id == Some(owner) => Requester::Member(owner),
+            (Some(_), Some(_)) => return Err(rejected(ClassicGroupError::FencedInstance)),
         };
         let member_id = generated_id.as_deref().unwrap_or(join.member_id);
-        self.update_classic_member(request, sender, member_id, join).map_err(refused)
+        self.update_classic_member(request, requester, member_id, join).map_err(rejected)
     }
 
     fn update_classic_member(
         &mut self,
         request: RequestId,
-        sender: Sender,
+        requester: Requester,
         member_id: &str,
         join: &JoinGroup<'_>,
     ) -> Result<JoinOutcome, ClassicGroupError> {
         let first = join.protocols.first().ok_or(ClassicGroupError::Protocols)?;
         let subscription =
             Subscription::decode(first.metadata).map_err(|_| ClassicGroupError::Protocols)?;
-        let failed = |error| match error {
+        let to_classic_error = |error| match error {
             ConsumerGroupError::Limit(limit) => ClassicGroupError::Limit(limit),
             _ => ClassicGroupError::Coordinator { code: ErrorCode::UnknownServerError },
         };
         let generation = self.group.epoch();
-        let downgrades = matches!(sender, Sender::Replaces(it) if self.rejoin_downgrades(it));
+        let downgrades = matches!(requester, Requester::Replaces(it) if self.rejoin_downgrades(it));
         let updated = |before: Option<&MemberMetadata>| {
             Some(classic_metadata(before, join, &subscription)).filter(|new| before != Some(new))
         };
-        let update = self.update_metadata(request, sender, member_id, true, updated);
-        let update = update.map_err(failed)?;
-        self.bump_epoch_if_due(update.bump).map_err(failed)?;
+        let update = self.update_metadata(request, requester, member_id, true, updated);
+        let update = update.map_err(to_classic_error)?;
+        self.bump_epoch_if_due(update.bump).map_err(to_classic_error)?;
         if downgrades {
             let needs_rebalance = !self.group.is_reconciled_without(member_id);
             let classic = self.downgrade(&[], Some(member_id), generation);
             return Ok(JoinOutcome::Downgrade(Box::new(classic), needs_rebalance));
         }
-        self.assign(Some(&update)).map_err(failed)?;
+        self.assign(Some(&update)).map_err(to_classic_error)?;
         let owned = known_partitions(subscription.owned.iter(), self.image);
         let owned = owned.iter().map(|it| (it.topic_id, core::slice::from_ref(&it.partition)));
         let owned: Vec<(TopicId, &[i32])> = owned.collect();
         self.reconcile_member(update.member, update.has_new_subscription, Some(&owned))
-            .map_err(failed)?;
+            .map_err(to_classic_error)?;
 
         let member = self.group.member(update.member).ok_or(ClassicGroupError::UnknownMember)?;
         let member_id: Arc<str> = member_id.into();
@@ -129,10 +129,10 @@ impl ConsumerGroupMut<'_> {
         };
         let event = ClassicMemberResponse {
             request,
-            group: self.incarnation,
+            group: self.identity,
             member_id,
-            session_ms: join.session_timeout_ms,
-            sync_ms: Some(join.rebalance_timeout()),
+            session_timeout_ms: join.session_timeout_ms,
+            sync_timeout_ms: Some(join.rebalance_timeout()),
             response: ClassicResponse::Join(response),
         };
         Ok(JoinOutcome::Respond(event.into()))
@@ -159,9 +159,9 @@ impl ConsumerGroupMut<'_> {
         // Deviation: a member that joined before the upgrade sends its classic group's protocol.
         // Kafka returns a fatal error unless that is the member's first protocol.
         let has_rejoined = member.timers.get(TimeoutKind::Sync).is_some();
-        let accepted = if has_rejoined { 1 } else { classic.protocols.len() };
+        let accepted_count = if has_rejoined { 1 } else { classic.protocols.len() };
         let is_accepted =
-            |name| classic.protocols.iter().take(accepted).any(|it| &*it.name == name);
+            |name| classic.protocols.iter().take(accepted_count).any(|it| &*it.name == name);
         if sync.protocol_type.is_some_and(|it| it != CONSUMER)
             || !sync.protocol.is_none_or(is_accepted)
         {
@@ -181,10 +181,10 @@ impl ConsumerGroupMut<'_> {
         };
         Ok(ClassicMemberResponse {
             request,
-            group: self.incarnation,
+            group: self.identity,
             member_id: member.id().into(),
-            session_ms: classic.session_timeout_ms,
-            sync_ms: None,
+            session_timeout_ms: classic.session_timeout_ms,
+            sync_timeout_ms: None,
             response: ClassicResponse::Sync(Ok(response)),
         })
     }
@@ -248,11 +248,11 @@ fn classic_metadata(
 #[derive(Clone, Debug)]
 pub(in crate::group) struct ClassicMemberResponse {
     pub(in crate::group) request: RequestId,
-    pub(in crate::group) group: Incarnation,
+    pub(in crate::group) group: GroupIdentity,
     pub(in crate::group) member_id: Arc<str>,
-    pub(in crate::group) session_ms: i32,
+    pub(in crate::group) session_timeout_ms: i32,
     /// The timeout for the member's `SyncGroup`, if it has to send one.
-    pub(in crate::group) sync_ms: Option<i32>,
+    pub(in crate::group) sync_timeout_ms: Option<i32>,
     pub(in crate::group) response: ClassicResponse,
 }
 
@@ -281,22 +281,22 @@ impl ConsumerGroup {
 
     /// Returns the members that a `LeaveGroup` names, sorted and distinct, and the response
     /// entries. An administrator may name a static member by its instance id alone.
-    pub(in crate::group) fn leavers(
+    pub(in crate::group) fn find_leaving(
         &self,
         leave: &LeaveGroup<'_>,
     ) -> (Vec<MemberKey>, Vec<LeaveAnswer>) {
-        let mut leavers = Vec::new();
+        let mut leaving_members = Vec::new();
         let responses = leave.members.iter().map(|member| {
             let found = match member.instance_id.and_then(|id| self.find_instance(id)) {
                 Some(key) if member.member_id.is_empty() => Ok(key),
                 _ => self.validate_member(member.member_id, member.instance_id),
             };
-            member.response(found.map(|key| leavers.push(key)).map_err(member_error))
+            member.response(found.map(|key| leaving_members.push(key)).map_err(member_error))
         });
         let responses = responses.collect();
-        sort(&mut leavers);
-        leavers.dedup();
-        (leavers, responses)
+        sort(&mut leaving_members);
+        leaving_members.dedup();
+        (leaving_members, responses)
     }
 
     /// Whether a classic member must rejoin, to get a new assignment or to report a revocation.
@@ -311,7 +311,7 @@ impl ConsumerGroup {
             MemberState::Unrevoked => true,
             MemberState::Unreleased => {
                 let mut missing = member.target().iter().filter(|it| !is_assigned(it));
-                missing.all(|&partition| self.is_free(partition))
+                missing.all(|&partition| self.is_unowned(partition))
             }
             MemberState::Stable | MemberState::Unknown => false,
         }

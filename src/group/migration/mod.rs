@@ -9,8 +9,8 @@
 //! A migration is one write: the tombstones of the old group, then the records of the new group.
 //! Compaction keeps that order.
 
+mod consumer_protocol;
 mod conversion;
-mod embedded;
 mod members;
 
 pub(super) use conversion::Upgrade;

@@ -100,7 +100,7 @@ struct MemberCounts {
     is_member: bool,
     has_left_temporarily: bool,
     /// The member epoch, if the member is `Stable`.
-    reconciled: Option<i32>,
+    stable_epoch: Option<i32>,
 }
 
 impl<K: GroupType> Member<K> {
@@ -158,7 +158,7 @@ impl<K: GroupType> Member<K> {
         MemberCounts {
             is_member,
             has_left_temporarily: self.has_left_temporarily(),
-            reconciled: is_reconciled.then(|| assignment.epoch()),
+            stable_epoch: is_reconciled.then(|| assignment.epoch()),
         }
     }
 }
@@ -177,11 +177,11 @@ pub(in crate::group) struct ModernGroup<K: GroupType> {
     assignment_time: Timestamp,
     pub(super) members: Registry<Member<K>>,
     /// The member keys, sorted by member id.
-    order: Vec<MemberKey>,
+    sorted_keys: Vec<MemberKey>,
     /// Members by instance id.
     instances: BTreeMap<Box<str>, MemberKey>,
     /// The count of `Stable` members per member epoch.
-    reconciled: Counts<i32>,
+    stable_by_epoch: Counts<i32>,
     /// How many static members have left temporarily.
     pub(in crate::group) temporarily_left: usize,
     /// The [heap size](Member::bytes) of the members and of their metadata.
@@ -192,7 +192,7 @@ impl<K: GroupType> HeapSize for ModernGroup<K> {
     /// O(1).
     fn heap_size(&self) -> usize {
         heap::allocation(self.members.table_bytes())
-            + heap::array::<MemberKey>(self.order.capacity())
+            + heap::array::<MemberKey>(self.sorted_keys.capacity())
             + heap::tree::<(Box<str>, MemberKey)>(0)
             + self.member_bytes
             + self.typed.heap_size()
@@ -208,20 +208,20 @@ impl<K: GroupType> ModernGroup<K> {
             assignment_epoch: FIRST_EPOCH,
             assignment_time: Timestamp::default(),
             members: Registry::new(hash_seed),
-            order: Vec::new(),
+            sorted_keys: Vec::new(),
             instances: BTreeMap::new(),
-            reconciled: Counts::default(),
+            stable_by_epoch: Counts::default(),
             temporarily_left: 0,
             member_bytes: 0,
         }
     }
 
     pub(in crate::group) const fn len(&self) -> usize {
-        self.order.len()
+        self.sorted_keys.len()
     }
 
     pub(in crate::group) const fn is_empty(&self) -> bool {
-        self.order.is_empty()
+        self.sorted_keys.is_empty()
     }
 
     pub(in crate::group) const fn epoch(&self) -> i32 {
@@ -252,7 +252,7 @@ impl<K: GroupType> ModernGroup<K> {
 
     /// Whether all members are `Stable` at the assignment epoch.
     pub(in crate::group) fn is_reconciled(&self) -> bool {
-        self.reconciled.count(&self.assignment_epoch) as usize == self.len()
+        self.stable_by_epoch.count(&self.assignment_epoch) as usize == self.len()
     }
 
     /// Whether the log has a record of a member, or of a target assignment.
@@ -290,12 +290,12 @@ impl<K: GroupType> ModernGroup<K> {
 
     /// The members with their keys, sorted by member id.
     pub(in crate::group) fn members(&self) -> impl Iterator<Item = (MemberKey, &Member<K>)> {
-        self.order.iter().filter_map(|&key| Some((key, self.members.get(key.0)?)))
+        self.sorted_keys.iter().filter_map(|&key| Some((key, self.members.get(key.0)?)))
     }
 
     /// The member keys, sorted by member id.
     pub(in crate::group) fn member_keys(&self) -> Vec<MemberKey> {
-        self.order.clone()
+        self.sorted_keys.clone()
     }
 
     /// Whether the counts and indexes agree with a recount of the members. Debug builds check after
@@ -303,7 +303,7 @@ impl<K: GroupType> ModernGroup<K> {
     pub(in crate::group) fn is_consistent(&self) -> bool {
         let members = || self.members().map(|(_, member)| member);
         let epoch = self.assignment_epoch;
-        let reconciled = || members().filter(|it| it.counts().reconciled == Some(epoch)).count();
+        let reconciled = || members().filter(|it| it.counts().stable_epoch == Some(epoch)).count();
         let is_owner = |(id, &key): (&str, _)| {
             self.member(key).is_some_and(|it| it.metadata.instance_id() == Some(id))
         };
@@ -311,7 +311,7 @@ impl<K: GroupType> ModernGroup<K> {
             || members().filter(|it| it.is_member()).count() == self.len()
                 && members().map(Member::id).is_sorted()
                 && members().filter(|it| it.has_left_temporarily()).count() == self.temporarily_left
-                && reconciled() == self.reconciled.count(&epoch) as usize
+                && reconciled() == self.stable_by_epoch.count(&epoch) as usize
                 && self.instances.iter().all(|(id, key)| is_owner((id, key)))
                 && K::is_consistent(self)
     }
@@ -439,11 +439,11 @@ impl<K: GroupType> ModernGroup<K> {
     fn recount_member(&mut self, key: MemberKey, before: MemberCounts) {
         let Some(member) = self.members.get(key.0) else { return };
         let now = member.counts();
-        if let Some(epoch) = now.reconciled {
-            self.reconciled.add(epoch);
+        if let Some(epoch) = now.stable_epoch {
+            self.stable_by_epoch.add(epoch);
         }
-        if let Some(epoch) = before.reconciled {
-            self.reconciled.remove(&epoch);
+        if let Some(epoch) = before.stable_epoch {
+            self.stable_by_epoch.remove(&epoch);
         }
         self.temporarily_left += usize::from(now.has_left_temporarily);
         self.temporarily_left -= usize::from(before.has_left_temporarily);
@@ -451,11 +451,11 @@ impl<K: GroupType> ModernGroup<K> {
             return;
         }
         let id_of = |key: MemberKey| self.members.get(key.0).map_or("", Member::id);
-        let index = self.order.partition_point(|&other| id_of(other) < member.id());
+        let index = self.sorted_keys.partition_point(|&other| id_of(other) < member.id());
         if now.is_member {
-            self.order.insert(index, key);
-        } else if index < self.order.len() {
-            self.order.remove(index);
+            self.sorted_keys.insert(index, key);
+        } else if index < self.sorted_keys.len() {
+            self.sorted_keys.remove(index);
         }
     }
 }

@@ -13,7 +13,7 @@ use super::{AssignmentRecord, GroupType, MetadataRecord, ModernError, TargetReco
 use crate::group::heap::HeapSize;
 use crate::group::regex::MIN_REFRESH_INTERVAL_MS;
 use crate::group::runtime::{
-    GroupJournal, GroupKey, GroupLimit, GroupStats, Incarnation, MemberKey, Quota, RecordsSize,
+    GroupIdentity, GroupJournal, GroupKey, GroupLimit, GroupStats, MemberKey, Quota, RecordsSize,
     TimeoutKind, Timer, TimerKey, Timers, Usage,
 };
 use crate::group::subscriptions::{Subscriptions, UnusedHash};
@@ -22,13 +22,13 @@ use crate::metadata::MetadataImage;
 use crate::time::{Monotonic, Timestamp};
 
 /// The back-off before retrying a member removal whose write was rejected, in milliseconds.
-const RETRY_MS: i32 = 500;
+const REMOVAL_RETRY_MS: i32 = 500;
 
 /// A mutable borrow of a group, and of the coordinator state that one operation needs. Each
 /// operation looks up its group once, and is a method of this type.
 pub(in crate::group) struct ModernGroupMut<'c, K: GroupType> {
     pub(in crate::group) key: GroupKey,
-    pub(in crate::group) incarnation: Incarnation,
+    pub(in crate::group) identity: GroupIdentity,
     pub(in crate::group) id: &'c str,
     pub(in crate::group) group: &'c mut ModernGroup<K>,
     pub(in crate::group) backoff: &'c mut Backoff,
@@ -238,7 +238,7 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
         match timeout {
             TimeoutKind::Session | TimeoutKind::Rebalance => self.cancel_timer(key, timeout),
             // Re-armed in case the removal's write times out and is rejected later.
-            TimeoutKind::Join | TimeoutKind::Sync => self.set_timer(key, timeout, RETRY_MS),
+            TimeoutKind::Join | TimeoutKind::Sync => self.set_timer(key, timeout, REMOVAL_RETRY_MS),
         }
         let member = self.group.member(key)?;
         let epoch = member.timers.rebalance_epoch;
@@ -256,12 +256,12 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
     pub(in crate::group) fn retry_timer(&mut self, fired: &FiredTimer) {
         match (self.group.find(&fired.member), fired.timeout) {
             (Some(key), TimeoutKind::Rebalance) => {
-                self.start_revocation_timer(key, fired.epoch, RETRY_MS);
+                self.start_revocation_timer(key, fired.epoch, REMOVAL_RETRY_MS);
             }
             // The member's `JoinGroup` or `SyncGroup` was committed, but its removal was not.
             (Some(key), timeout @ (TimeoutKind::Join | TimeoutKind::Sync))
                 if self.group.member(key).is_some_and(|it| it.timers.get(timeout).is_none()) => {}
-            (Some(key), timeout) => self.set_timer(key, timeout, RETRY_MS),
+            (Some(key), timeout) => self.set_timer(key, timeout, REMOVAL_RETRY_MS),
             (None, _) => {}
         }
     }

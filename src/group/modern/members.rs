@@ -69,7 +69,7 @@ impl MemberState {
 
 /// The member that a request is from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::group) enum Sender {
+pub(in crate::group) enum Requester {
     Member(MemberKey),
     /// A joining member that is not in the group yet.
     New,
@@ -108,26 +108,26 @@ impl<K: GroupType> ModernGroup<K> {
     ///
     /// # Errors
     /// `Full`, `UnknownMember`, `FencedInstance`, `UnreleasedInstance`.
-    pub(in crate::group) fn sender(
+    pub(in crate::group) fn requester(
         &self,
         member_id: &str,
         instance_id: Option<&str>,
         joins: bool,
         max_size: usize,
-    ) -> Result<Sender, ModernError> {
+    ) -> Result<Requester, ModernError> {
         let by_id = self.find(member_id);
         let by_instance = instance_id.and_then(|instance_id| self.find_instance(instance_id));
         self.check_size(by_id, by_instance, max_size)?;
         let may_replace =
             |owner: &Member<K>| owner.has_left_temporarily() || owner.metadata().is_classic();
         match (instance_id, by_instance) {
-            (_, None) if joins => Ok(by_id.map_or(Sender::New, Sender::Member)),
-            (None, _) => by_id.map(Sender::Member).ok_or(ModernError::UnknownMember),
+            (_, None) if joins => Ok(by_id.map_or(Requester::New, Requester::Member)),
+            (None, _) => by_id.map(Requester::Member).ok_or(ModernError::UnknownMember),
             (_, None) => Err(ModernError::UnknownMember),
             (_, Some(owner)) if joins && self.member(owner).is_some_and(may_replace) => {
-                Ok(Sender::Replaces(owner))
+                Ok(Requester::Replaces(owner))
             }
-            (_, Some(owner)) if by_id == Some(owner) => Ok(Sender::Member(owner)),
+            (_, Some(owner)) if by_id == Some(owner) => Ok(Requester::Member(owner)),
             (_, Some(_)) if joins => Err(ModernError::UnreleasedInstance),
             (_, Some(_)) => Err(ModernError::FencedInstance),
         }

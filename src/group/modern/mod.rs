@@ -15,7 +15,9 @@ pub use members::{MemberState, UnknownMemberState};
 pub(super) use config::{Bounded, ModernConfig, ModernSettings, NamedAssignor, config_names};
 pub(super) use group::{Change, FIRST_EPOCH, Member, ModernGroup, UndoEntry};
 pub(super) use handle::{Backoff, FiredTimer, ModernGroupMut};
-pub(super) use members::{JOIN_EPOCH, LEAVE_EPOCH, Removal, STATIC_LEAVE_EPOCH, Sender, is_blank};
+pub(super) use members::{
+    JOIN_EPOCH, LEAVE_EPOCH, Removal, Requester, STATIC_LEAVE_EPOCH, is_blank,
+};
 pub(super) use rollback::{DroppedTimers, ModernUndo};
 
 use core::fmt;

@@ -83,7 +83,7 @@ impl OffsetStore {
         let retention = commit.retention_ms.filter(|&ms| ms != -1 && producer_id.is_none());
         let expire_time = retention.map(|ms| time.saturating_add(ms));
 
-        let mut refused = RefusedPartitions::none(ErrorCode::OffsetMetadataTooLarge);
+        let mut rejected = RefusedPartitions::none(ErrorCode::OffsetMetadataTooLarge);
         if found.is_none() {
             // A commit without records also creates the group, and `ListGroups` could not encode an
             // id that is too long.
@@ -97,7 +97,7 @@ impl OffsetStore {
             let [first, others @ ..] = run else { continue };
             position += run.len();
             if exceeds_utf16_len(first.metadata, self.metadata_max) {
-                refused.places.extend(position - run.len()..position);
+                rejected.places.extend(position - run.len()..position);
                 continue;
             }
             let key =
@@ -111,7 +111,7 @@ impl OffsetStore {
             others.iter().try_for_each(|offset| permit.partition(offset)).inspect_err(log)?;
             self.write(index, key.topic, &value, run.iter().map(fields), producer_id);
         }
-        let is_written = commit.offsets.len() > refused.places.len();
+        let is_written = commit.offsets.len() > rejected.places.len();
         if let Some(ExpiryBase::Since(since)) = group.map(GroupView::expiry_base) {
             self.schedule_empty_group(commit.group_id.into(), Some(since));
         } else if !is_written {
@@ -123,7 +123,7 @@ impl OffsetStore {
                 group.state,
                 ClassicState::Stable | ClassicState::PreparingRebalance
             ));
-        Ok((refused, renews_session))
+        Ok((rejected, renews_session))
     }
 
     /// Returns the quota usage that a commit adds to the group with this key. O(partitions).
@@ -252,15 +252,15 @@ pub fn may_commit<'a>(
     caller: &Caller<'_>,
     is_transactional: bool,
 ) -> Result<Permit<'a>, OffsetsError> {
-    let has_epochs = caller.version
+    let supports_epochs = caller.version
         >= if is_transactional { TXN_MEMBER_EPOCH_VERSION } else { MEMBER_EPOCH_VERSION };
     match group {
         None if caller.epoch < 0 => Ok(Permit::ALLOW_ALL),
-        None if has_epochs => Err(OffsetsError::UnknownGroup),
+        None if supports_epochs => Err(OffsetsError::UnknownGroup),
         None => Err(OffsetsError::Generation { received: caller.epoch, current: -1 }),
         Some(GroupView::Classic(group)) => check_classic(group, caller, is_transactional),
         Some(GroupView::Consumer(group)) => {
-            check_consumer(group, caller, is_transactional, has_epochs)
+            check_consumer(group, caller, is_transactional, supports_epochs)
         }
         Some(GroupView::Share) => Err(OffsetsError::UnknownGroup),
     }
@@ -304,7 +304,7 @@ fn check_consumer<'a>(
     group: &ConsumerView<'a>,
     caller: &Caller<'_>,
     is_transactional: bool,
-    has_epochs: bool,
+    supports_epochs: bool,
 ) -> Result<Permit<'a>, OffsetsError> {
     let is_anonymous =
         caller.epoch == -1 && caller.member_id.is_empty() && caller.instance_id.is_none();
@@ -312,11 +312,11 @@ fn check_consumer<'a>(
         return Ok(Permit::ALLOW_ALL);
     }
     let member = group.member.ok_or(OffsetsError::UnknownMember)?;
-    if !is_transactional && !member.is_classic && !has_epochs {
+    if !is_transactional && !member.is_classic && !supports_epochs {
         return Err(OffsetsError::Version { version: caller.version });
     }
     let (received, current) = (caller.epoch, member.epoch);
-    let error = if member.is_classic || (is_transactional && !has_epochs) {
+    let error = if member.is_classic || (is_transactional && !supports_epochs) {
         OffsetsError::Generation { received, current }
     } else {
         OffsetsError::StaleEpoch { received, current }

@@ -30,9 +30,9 @@ impl OffsetStore {
     ) -> Result<FetchedOffsets, OffsetsError> {
         let has_offsets = may_fetch(group, fetch.member_id, fetch.epoch)?;
         let group = self.groups.find(fetch.group_id.as_bytes()).filter(|_| has_offsets);
-        let is_stable = fetch.require_stable;
+        let require_stable = fetch.require_stable;
         let Some(partitions) = fetch.partitions else {
-            let all = group.map(|group| self.fetch_all(group, is_stable, image));
+            let all = group.map(|group| self.fetch_all(group, require_stable, image));
             return Ok(FetchedOffsets::All(all.unwrap_or_default()));
         };
         let mut last: Option<(&str, Option<u32>)> = None;
@@ -43,11 +43,11 @@ impl OffsetStore {
                     _ => last.insert((name, self.find_topic(name.into()))).1,
                 };
                 let key = Key { group: group?, topic: topic?, partition };
-                if is_stable && self.has_pending(key) {
+                if require_stable && self.has_pending(key) {
                     return Some(FetchedOffset::Unstable);
                 }
                 let slot = self.groups.get(key.group)?.pages.get(key.topic, partition)?;
-                self.fetch_one(key, slot, topic_id, is_stable)
+                self.fetch_one(key, slot, topic_id, require_stable)
             });
         Ok(FetchedOffsets::Asked(fetched.map(|it| it.unwrap_or(FetchedOffset::None)).collect()))
     }
@@ -59,9 +59,9 @@ impl OffsetStore {
         key: Key,
         slot: &Slot,
         id: TopicId,
-        is_stable: bool,
+        require_stable: bool,
     ) -> Option<FetchedOffset> {
-        let slot = if is_stable { slot } else { self.replicated(key, slot)? };
+        let slot = if require_stable { slot } else { self.replicated(key, slot)? };
         let OffsetCommitValue { offset, leader_epoch, metadata, topic_id, .. } = self.value(slot);
         let is_of_topic = topic_id.is_zero() || id.is_zero() || topic_id == id;
         (is_of_topic && !slot.is_vacant()).then(|| {
@@ -80,7 +80,7 @@ impl OffsetStore {
     fn fetch_all(
         &self,
         group: u32,
-        is_stable: bool,
+        require_stable: bool,
         image: Option<&dyn MetadataImage>,
     ) -> Vec<(Box<str>, i32, FetchedOffset)> {
         let mut found = Vec::new();
@@ -90,7 +90,7 @@ impl OffsetStore {
         };
         let mut last = None;
         for (key, slot) in self.slots(group, None) {
-            if is_stable && self.has_pending(key) {
+            if require_stable && self.has_pending(key) {
                 continue;
             }
             let topic_id = match last {
@@ -101,11 +101,11 @@ impl OffsetStore {
                     last.insert((key.topic, view.map(TopicView::id).unwrap_or_default())).1
                 }
             };
-            if let Some(offset) = self.fetch_one(key, slot, topic_id, is_stable) {
+            if let Some(offset) = self.fetch_one(key, slot, topic_id, require_stable) {
                 put(key, offset);
             }
         }
-        if is_stable {
+        if require_stable {
             self.pending_keys(group).for_each(|key| put(key, FetchedOffset::Unstable));
         }
         sort_by(&mut found, |one, other| (&one.0, one.1).cmp(&(&other.0, other.1)));

@@ -87,7 +87,7 @@ pub(super) enum Pages {
 }
 
 /// The memory of [`Pages::Many`] without its pages.
-const MANY_BYTES: usize = heap::tree::<(PageKey, Vec<Slot>)>(0);
+const PAGE_MAP_BYTES: usize = heap::tree::<(PageKey, Vec<Slot>)>(0);
 
 impl Pages {
     pub(super) const fn new() -> Self {
@@ -140,7 +140,7 @@ impl Pages {
             } else {
                 let page = (*current, core::mem::take(slots));
                 *self = Self::Many(BTreeMap::from([page]));
-                *bytes += MANY_BYTES;
+                *bytes += PAGE_MAP_BYTES;
             }
         }
         let slots = match self {
@@ -173,7 +173,7 @@ impl Pages {
             pages.remove(&PageKey::of(topic, partition));
             if pages.is_empty() {
                 *self = Self::new();
-                *bytes -= MANY_BYTES;
+                *bytes -= PAGE_MAP_BYTES;
             }
         }
         is_page_removed

@@ -63,7 +63,7 @@ impl<U: HeapSize, T> Journal<U, T, OffsetStore> {
             return false;
         }
         let view = group.unwrap_or(&GroupView::SIMPLE);
-        let (keys, all_expired) = self.store.expired(group_id, view, now);
+        let (keys, all_expired) = self.store.expired_keys(group_id, view, now);
         self.delete_offsets(keys);
         let is_deleted = all_expired && may_delete_group && view.is_unused();
         if is_deleted {
@@ -162,7 +162,7 @@ impl OffsetStore {
 
     /// Returns the expired offsets of a group: past their retention, not of a subscribed topic, and
     /// in no open transaction. Also returns whether all of the group's offsets expired. O(offsets).
-    fn expired(
+    fn expired_keys(
         &self,
         group_id: Text<'_>,
         view: &GroupView<'_>,

@@ -35,7 +35,7 @@ pub(super) struct MemberKey(pub(super) u32);
 
 /// Identifies a group for as long as it exists. Unlike a key, it never matches a later group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Incarnation {
+pub(super) struct GroupIdentity {
     pub(super) key: GroupKey,
     /// How many groups the coordinator had created, including this group.
     pub(super) serial: u64,

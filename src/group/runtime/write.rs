@@ -57,7 +57,7 @@ pub(crate) struct RecordsSize {
 impl RecordsSize {
     /// The size of one record whose key and value total `bytes`.
     pub(in crate::group) const fn record(bytes: usize) -> Self {
-        Self { count: 1, bytes: HEADER + bytes }
+        Self { count: 1, bytes: PREFIX_SIZE + bytes }
     }
 
     pub(in crate::group) const fn plus(self, other: Self) -> Self {
@@ -72,8 +72,8 @@ impl RecordsSize {
     pub(in crate::group) const fn batch_bytes(self) -> usize {
         // At most 5 bytes each for three lengths and the offset delta, and one byte each for the
         // attributes, the timestamp delta and the header count.
-        const FRAMING: usize = 4 * 5 + 3;
-        BATCH_HEADER_SIZE + self.bytes + self.count * (FRAMING - HEADER)
+        const MAX_FRAMING_SIZE: usize = 4 * 5 + 3;
+        BATCH_HEADER_SIZE + self.bytes + self.count * (MAX_FRAMING_SIZE - PREFIX_SIZE)
     }
 }
 
@@ -84,13 +84,13 @@ impl HeapSize for Records {
 }
 
 /// The value length that marks a tombstone.
-const NO_VALUE: u32 = u32::MAX;
+const NULL_LENGTH: u32 = u32::MAX;
 
 /// The size of a record's prefix: the lengths of its key and value.
-const HEADER: usize = 2 * size_of::<u32>();
+const PREFIX_SIZE: usize = 2 * size_of::<u32>();
 
 /// The maximum capacity that is reserved from an estimate, or kept after `clear`.
-const MAX_RESERVED: usize = 1 << 20;
+const MAX_RESERVED_BYTES: usize = 1 << 20;
 
 impl Records {
     /// Adds a record.
@@ -121,17 +121,17 @@ impl Records {
         value: impl FnOnce(&mut Vec<u8>) -> Result<bool, TextTooLong>,
     ) -> Result<(), TextTooLong> {
         let start = self.bytes.len();
-        self.bytes.extend_from_slice(&[0; HEADER]);
+        self.bytes.extend_from_slice(&[0; PREFIX_SIZE]);
         let written = key(&mut self.bytes).and_then(|()| {
             let key_end = self.bytes.len();
             Ok((key_end, value(&mut self.bytes)?))
         });
         let (key_end, has_value) = written.inspect_err(|_| self.bytes.truncate(start))?;
         // Cannot overflow: the data comes from a request, whose size fits in an `i32`.
-        let length = |length: usize| u32::try_from(length).unwrap_or(NO_VALUE - 1);
-        let value = if has_value { length(self.bytes.len() - key_end) } else { NO_VALUE };
-        let lengths = [length(key_end - start - HEADER), value].map(u32::to_ne_bytes);
-        if let Some(header) = self.bytes.get_mut(start..start + HEADER) {
+        let length = |length: usize| u32::try_from(length).unwrap_or(NULL_LENGTH - 1);
+        let value = if has_value { length(self.bytes.len() - key_end) } else { NULL_LENGTH };
+        let lengths = [length(key_end - start - PREFIX_SIZE), value].map(u32::to_ne_bytes);
+        if let Some(header) = self.bytes.get_mut(start..start + PREFIX_SIZE) {
             header.copy_from_slice(lengths.as_flattened());
         }
         self.count += 1;
@@ -171,7 +171,7 @@ impl Records {
     /// Reserves capacity for `records` records of about `bytes` bytes each.
     #[inline]
     pub(crate) fn reserve(&mut self, records: usize, bytes: usize) {
-        self.bytes.reserve(records.saturating_mul(HEADER + bytes).min(MAX_RESERVED));
+        self.bytes.reserve(records.saturating_mul(PREFIX_SIZE + bytes).min(MAX_RESERVED_BYTES));
     }
 
     pub(in crate::group) const fn size(&self) -> RecordsSize {
@@ -191,10 +191,10 @@ impl Records {
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
         let mut rest = self.bytes.as_slice();
         core::iter::from_fn(move || {
-            let ([key, value], _) = rest.split_off(..HEADER)?.as_chunks() else { return None };
+            let ([key, value], _) = rest.split_off(..PREFIX_SIZE)?.as_chunks() else { return None };
             let (key, value) = (u32::from_ne_bytes(*key), u32::from_ne_bytes(*value));
             let key = rest.split_off(..key as usize)?;
-            Some((key, if value == NO_VALUE { None } else { rest.split_off(..value as usize) }))
+            Some((key, if value == NULL_LENGTH { None } else { rest.split_off(..value as usize) }))
         })
     }
 
@@ -205,7 +205,7 @@ impl Records {
 
     pub(in crate::group) fn clear(&mut self) {
         self.bytes.clear();
-        self.bytes.shrink_to(MAX_RESERVED);
+        self.bytes.shrink_to(MAX_RESERVED_BYTES);
         self.count = 0;
     }
 }

@@ -40,7 +40,7 @@ pub struct StreamsConfig {
 
 type SharedAssignor = NamedAssignor<Arc<dyn TaskAssignor + Send + Sync>>;
 
-fn named(assignor: Arc<dyn TaskAssignor + Send + Sync>) -> SharedAssignor {
+fn with_name(assignor: Arc<dyn TaskAssignor + Send + Sync>) -> SharedAssignor {
     NamedAssignor { name: assignor.name().into(), assignor }
 }
 
@@ -53,7 +53,7 @@ impl Default for StreamsConfig {
             task_offset_interval_ms: Bounded { value: 60_000, bounds: (15_000, i32::MAX) },
             acceptable_recovery_lag: 10_000,
             rack_aware_tags: Vec::new(),
-            assignors: vec![named(Arc::new(StickyTaskAssignor))],
+            assignors: vec![with_name(Arc::new(StickyTaskAssignor))],
             has_description_plugin: false,
         }
     }
@@ -132,7 +132,7 @@ impl StreamsConfig {
     /// is the default. By default only the [`StickyTaskAssignor`].
     #[must_use]
     pub fn with_assignors(mut self, assignors: Vec<Arc<dyn TaskAssignor + Send + Sync>>) -> Self {
-        self.assignors = assignors.into_iter().map(named).collect();
+        self.assignors = assignors.into_iter().map(with_name).collect();
         self
     }
 

@@ -128,7 +128,7 @@ pub fn configure(
     topology: &StreamsTopology,
     partitions: impl Fn(&str) -> Option<i32>,
 ) -> Result<ConfiguredTopology, TopologyError> {
-    check_ids(topology)?;
+    check_unique_ids(topology)?;
     let subtopologies = in_kafka_order(topology);
     let mut plan = Planner { subtopologies, existing: &partitions, planned: BTreeMap::new() };
     match plan.configure() {
@@ -144,7 +144,7 @@ pub fn configure(
 }
 
 /// Checks that no two subtopologies have the same id.
-pub(super) fn check_ids(topology: &StreamsTopology) -> Result<(), TopologyError> {
+pub(super) fn check_unique_ids(topology: &StreamsTopology) -> Result<(), TopologyError> {
     if has_duplicates(&mut topology.subtopologies.iter().map(|it| &*it.id)) {
         return Err(TopologyError::Malformed("a subtopology id twice"));
     }
@@ -201,7 +201,7 @@ fn summarize<'n>(mut names: impl ExactSizeIterator<Item = &'n str>) -> String {
 
 /// Returns the source and repartition topics of a copartition group; `None` if an index is out of
 /// range.
-fn copartitioned<'t>(of: &'t Subtopology, group: &CopartitionGroup) -> Option<Vec<&'t str>> {
+fn copartition_topics<'t>(of: &'t Subtopology, group: &CopartitionGroup) -> Option<Vec<&'t str>> {
     let index = |index: &i16| usize::try_from(*index).ok();
     let sources = group.source_topics.iter().map(|it| of.source_topics.get(index(it)?));
     let repartitions = { group.repartition_source_topics.iter() }
@@ -219,7 +219,7 @@ struct Planner<'t> {
 impl<'t> Planner<'t> {
     fn configure(&mut self) -> Result<ConfiguredTopology, PlanError> {
         let groups = self.subtopologies.iter().flat_map(|&subtopology| {
-            subtopology.copartition_groups.iter().map(move |it| copartitioned(subtopology, it))
+            subtopology.copartition_groups.iter().map(move |it| copartition_topics(subtopology, it))
         });
         let groups: Option<Vec<_>> = groups.collect();
         let groups = groups.ok_or(TopologyError::Malformed("a copartition index out of range"))?;
@@ -477,7 +477,7 @@ impl Topology {
 
     /// Whether another topology is the same, apart from the order of its subtopologies.
     pub(super) fn is_same(&self, other: &StreamsTopology) -> bool {
-        self.value.epoch == other.epoch && by_id(&self.value) == by_id(other)
+        self.value.epoch == other.epoch && sorted_by_id(&self.value) == sorted_by_id(other)
     }
 
     /// Whether all strings are short enough for Kafka to read the record. Topic names are already
@@ -499,7 +499,7 @@ impl HeapSize for Topology {
     }
 }
 
-pub(super) fn by_id(topology: &StreamsTopology) -> Vec<&Subtopology> {
+pub(super) fn sorted_by_id(topology: &StreamsTopology) -> Vec<&Subtopology> {
     let mut subtopologies: Vec<_> = topology.subtopologies.iter().collect();
     sort_by_key(&mut subtopologies, |subtopology| &*subtopology.id);
     subtopologies

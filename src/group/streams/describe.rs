@@ -7,7 +7,7 @@ use core::fmt;
 
 use super::barrier::{TopologyDescription, TopologyEpochs};
 use super::config::EffectiveConfig;
-use super::configure::by_id;
+use super::configure::sorted_by_id;
 use super::group::{StateSummary, Streams, StreamsGroup};
 use super::tasks::{CurrentTasks, Task, Tasks};
 use crate::group::modern::{GroupType, Member};
@@ -133,7 +133,7 @@ impl StreamsGroup {
     }
 
     fn subtopologies(&self) -> Vec<Subtopology> {
-        let configuration = self.typed.soft.configuration.as_ref();
+        let configuration = self.typed.transient.configuration.as_ref();
         let configured = configuration.and_then(|it| it.topology.as_ref().ok());
         let counts =
             configured.filter(|it| it.is_ready()).map_or(&[][..], |it| &it.internal_topics);
@@ -154,7 +154,7 @@ impl StreamsGroup {
             sort_by(&mut topics, |one, other| one.name.cmp(&other.name));
             topics
         };
-        let subtopologies = self.typed.topology.iter().flat_map(|topology| by_id(&topology.value));
+        let subtopologies = self.typed.topology.iter().flat_map(|it| sorted_by_id(&it.value));
         let described = subtopologies.map(|subtopology| Subtopology {
             id: subtopology.id.clone(),
             source_topics: names(&subtopology.source_topics),
@@ -168,7 +168,7 @@ impl StreamsGroup {
 
     fn describe_member(&self, member: &Member<Streams>) -> StreamsMemberDescription {
         let metadata = member.metadata().clone();
-        let offsets = self.typed.soft.task_offsets(member.id()).cloned().unwrap_or_default();
+        let offsets = self.typed.transient.task_offsets(member.id()).cloned().unwrap_or_default();
         StreamsMemberDescription {
             member_id: member.id().into(),
             epoch: member.assignment().epoch,

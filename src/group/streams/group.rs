@@ -1,4 +1,4 @@
-//! The state of a streams group other than its members: its records, its indexes and its soft
+//! The state of a streams group other than its members: its records, its indexes and its transient
 //! state, which includes the endpoints for interactive queries.
 
 use alloc::boxed::Box;
@@ -84,7 +84,7 @@ pub(super) struct Configuration {
 
 /// State that is not persisted. It is empty after a load, and a rollback does not change it.
 #[derive(Clone, Debug, Default)]
-pub(super) struct SoftState {
+pub(super) struct TransientState {
     pub(super) configuration: Option<Arc<Configuration>>,
     /// The latest task offsets that members have reported, by member id.
     task_offsets: BTreeMap<Box<str>, TaskOffsets>,
@@ -94,7 +94,7 @@ pub(super) struct SoftState {
     pub(super) endpoints: Endpoints,
 }
 
-impl SoftState {
+impl TransientState {
     pub(super) fn task_offsets(&self, member_id: &str) -> Option<&TaskOffsets> {
         self.task_offsets.get(member_id)
     }
@@ -136,7 +136,7 @@ pub(in crate::group) struct Streams {
     /// The [memory](tasks_bytes) of the tasks of all targets, and of the tasks that members hold.
     target_bytes: usize,
     held_bytes: usize,
-    pub(super) soft: SoftState,
+    pub(super) transient: TransientState,
     /// The initial rebalance delay, while it runs.
     pub(in crate::group) initial_delay: Option<Timer>,
 }
@@ -149,13 +149,13 @@ fn tasks_bytes(tasks: &Tasks) -> usize {
 impl HeapSize for Streams {
     /// O(1), apart from the assignment configs of its record.
     fn heap_size(&self) -> usize {
-        let SoftState { task_offsets, task_offsets_bytes, shutdown, endpoints, .. } = &self.soft;
+        let TransientState { task_offsets, shutdown, endpoints, .. } = &self.transient;
         metadata_bytes(self.record.as_deref())
             + self.topology.as_deref().map_or(0, HeapSize::heap_size)
             + heap::tree::<(HeldTask, u32)>(0)
             + self.task_bytes()
             + heap::tree::<(Box<str>, TaskOffsets)>(task_offsets.len())
-            + task_offsets_bytes
+            + self.transient.task_offsets_bytes
             + heap::allocation(shutdown.as_deref().map_or(0, str::len))
             + endpoints.heap_size()
     }
@@ -171,7 +171,7 @@ impl Streams {
     /// As in Kafka, a rollback restores neither.
     pub(in crate::group) fn on_delete(&mut self, timers: &mut Timers<TimerKey>) {
         timers.cancel(&mut self.initial_delay);
-        self.soft.shutdown = None;
+        self.transient.shutdown = None;
     }
 
     /// Returns where a task is held in a role, relative to `process`. O(log tasks).
@@ -251,7 +251,7 @@ impl GroupType for Streams {
                 GroupRecord::Metadata(mem::replace(&mut group.typed.record, value))
             }
             GroupRecord::Topology(topology) => {
-                (group.typed.is_synced, group.typed.soft.configuration) = (false, None);
+                (group.typed.is_synced, group.typed.transient.configuration) = (false, None);
                 GroupRecord::Topology(mem::replace(&mut group.typed.topology, topology))
             }
         }
@@ -318,10 +318,10 @@ impl GroupType for Streams {
             self.update_holders(member, member.assignment(), &before.process_id);
         }
         if member.metadata().user_endpoint != before.user_endpoint {
-            self.soft.endpoints.invalidate();
+            self.transient.endpoints.invalidate();
         }
         if !member.has_metadata {
-            self.soft.set_task_offsets(member.id(), None);
+            self.transient.set_task_offsets(member.id(), None);
         }
     }
 
@@ -344,7 +344,7 @@ impl GroupType for Streams {
             |it: &CurrentTasks| tasks_bytes(&it.assigned.tasks) + tasks_bytes(&it.pending.tasks);
         self.held_bytes = self.held_bytes + bytes(now) - bytes(before);
         if member.metadata().user_endpoint.is_some() {
-            self.soft.endpoints.invalidate();
+            self.transient.endpoints.invalidate();
         }
     }
 }
@@ -409,7 +409,7 @@ impl StreamsGroupMut<'_> {
     /// Returns the endpoint list, with an entry for each member that has an endpoint. O(1), and
     /// O(members and their partitions) after a change.
     pub(super) fn endpoints(&mut self) -> SharedList<EndpointPartitions> {
-        if let Some((list, _)) = &self.group.typed.soft.endpoints.list {
+        if let Some((list, _)) = &self.group.typed.transient.endpoints.list {
             return list.clone();
         }
         let entries = self.group.members().filter_map(|(_, member)| {
@@ -426,7 +426,7 @@ impl StreamsGroupMut<'_> {
             heap::array::<(TopicName, Vec<i32>)>(4) + heap::array::<i32>(partitions.capacity())
         });
         let bytes = heap::array::<EndpointPartitions>(list.len()) + topics.sum::<usize>();
-        self.group.typed.soft.endpoints.list = Some((list.clone(), bytes));
+        self.group.typed.transient.endpoints.list = Some((list.clone(), bytes));
         list
     }
 

@@ -9,9 +9,9 @@ use core::cell::LazyCell;
 use tracing::{debug, info};
 
 use super::barrier::DescriptionEpochs;
-use super::configure::{ConfiguredTopology, Topology, TopologyError, check_ids, configure};
+use super::configure::{ConfiguredTopology, Topology, TopologyError, check_unique_ids, configure};
 use super::describe::StreamsGroupState;
-use super::group::{Configuration, GroupRecord, SoftState, Streams, StreamsGroupMut};
+use super::group::{Configuration, GroupRecord, Streams, StreamsGroupMut, TransientState};
 use super::member::{MemberMetadata, MemberUpdate};
 use super::reconcile::{TaskTarget, reconcile};
 use super::request::{
@@ -19,7 +19,7 @@ use super::request::{
 };
 use super::tasks::{TaskReport, Tasks};
 use crate::group::heap::HeapSize;
-use crate::group::modern::{Change, GroupType, LEAVE_EPOCH, ModernError, Removal, Sender};
+use crate::group::modern::{Change, GroupType, LEAVE_EPOCH, ModernError, Removal, Requester};
 use crate::group::runtime::MemberKey;
 use crate::group::topic_hash::MetadataHash;
 use crate::group_record::{StreamsGroupMetadataValue, StreamsTopology};
@@ -43,14 +43,14 @@ impl StreamsGroupMut<'_> {
     ) -> Result<StreamsHeartbeatResponse, StreamsGroupError> {
         let (id, joins, report) = (request.member_id, request.joins(), request.report());
         let max_size = if joins { self.context.max_size } else { usize::MAX };
-        let sender = self.group.sender(id, request.instance_id, joins, max_size)?;
-        if let Sender::Member(key) = sender {
+        let requester = self.group.requester(id, request.instance_id, joins, max_size)?;
+        if let Requester::Member(key) = requester {
             self.group.check_epoch(key, request.member_epoch, |member| {
                 report.is_some_and(|report| report.is_within(&member.assigned.tasks))
             })?;
         }
         let state = Streams::state(self.group).state;
-        let update = self.update_member(sender, request)?;
+        let update = self.update_member(requester, request)?;
         if let Some(topology) = request.topology {
             self.accept_topology(topology, update.is_new)?;
         }
@@ -60,20 +60,20 @@ impl StreamsGroupMut<'_> {
             check_report(report, configured)?;
         }
         let offsets = self.updated_task_offsets(request)?;
-        let replaced = offsets.map(|it| self.group.typed.soft.set_task_offsets(id, Some(it)));
+        let replaced = offsets.map(|it| self.group.typed.transient.set_task_offsets(id, Some(it)));
         let outcome =
             self.rebalance(update, state, configured, configuration.metadata_hash, report);
         if let Some(offsets) = replaced.filter(|_| outcome.is_err()) {
-            self.group.typed.soft.set_task_offsets(id, offsets);
+            self.group.typed.transient.set_task_offsets(id, offsets);
         }
         self.respond(request, update, outcome?, configured)
     }
 
-    /// Resets the soft state. As in Kafka, the heartbeat that creates a group keeps no soft state
+    /// Resets the transient state. As in Kafka, the heartbeat that creates a group keeps none of it
     /// except timers. So that heartbeat cannot shut the application down. If no other heartbeat
     /// follows, no tasks are assigned when the initial rebalance delay ends.
-    pub(in crate::group) fn reset_soft_state(&mut self) {
-        self.group.typed.soft = SoftState::default();
+    pub(in crate::group) fn reset_transient_state(&mut self) {
+        self.group.typed.transient = TransientState::default();
     }
 
     /// Stores the topology of a member that joins, or compares it with the group's.
@@ -82,7 +82,7 @@ impl StreamsGroupMut<'_> {
         topology: &StreamsTopology,
         is_new_member: bool,
     ) -> Result<(), StreamsGroupError> {
-        check_ids(topology)?;
+        check_unique_ids(topology)?;
         if topology.epoch < 0 {
             return Err(TopologyError::Malformed("a negative epoch").into());
         }
@@ -102,7 +102,7 @@ impl StreamsGroupMut<'_> {
     /// Returns the configured topology for the current metadata image. O(1), unless a required
     /// topic has changed.
     fn configuration(&mut self) -> Result<Arc<Configuration>, StreamsGroupError> {
-        let cached = self.group.typed.soft.configuration.as_ref();
+        let cached = self.group.typed.transient.configuration.as_ref();
         if let Some(cached) = cached.filter(|_| !self.group.metadata.has_expired(self.now)) {
             return Ok(Arc::clone(cached));
         }
@@ -113,8 +113,8 @@ impl StreamsGroupMut<'_> {
         let configuration =
             Arc::new(Configuration { topology, metadata_hash: self.metadata_hash() });
         self.group.metadata.mark_refreshed(self.now);
-        self.group.typed.soft.endpoints.invalidate();
-        self.group.typed.soft.configuration = Some(Arc::clone(&configuration));
+        self.group.typed.transient.endpoints.invalidate();
+        self.group.typed.transient.configuration = Some(Arc::clone(&configuration));
         Ok(configuration)
     }
 
@@ -130,35 +130,35 @@ impl StreamsGroupMut<'_> {
     ) -> Result<Outcome, StreamsGroupError> {
         let (typed, config) = (&self.group.typed, self.context);
         let topology = typed.topology.as_ref().filter(|_| configured.is_ready());
-        let validated = topology.map_or(-1, |topology| topology.value.epoch);
+        let ready_epoch = topology.map_or(-1, |topology| topology.value.epoch);
         let record = typed.record.as_deref();
         let configs = record.and_then(|record| record.last_assignment_configs.as_ref());
-        let bump = if update.bump.is_some() {
-            update.bump
+        let bump_reason = if update.bump_reason.is_some() {
+            update.bump_reason
         } else if hash != self.group.metadata.metadata_hash() {
             Some("topic metadata changed")
-        } else if record.is_none_or(|record| record.validated_topology_epoch != validated) {
+        } else if record.is_none_or(|record| record.validated_topology_epoch != ready_epoch) {
             Some("topology validated")
         } else {
             (configs != Some(&config.assignment)).then_some("assignment configs changed")
         };
         // Only with an inconsistent log can a member of a stable group have tasks other than its
         // target. An epoch bump that keeps the targets makes it reconcile.
-        let realigns = bump.is_none()
+        let epoch_only = bump_reason.is_none()
             && state == StreamsGroupState::Stable
             && self.group.member(update.member).is_some_and(|member| typed.is_misaligned(member));
-        if let Some(reason) = bump.or_else(|| realigns.then_some("member differs from its target"))
-        {
+        let reason = bump_reason.or_else(|| epoch_only.then_some("member differs from its target"));
+        if let Some(reason) = reason {
             self.bump_epoch(reason, |record| {
                 (record.metadata_hash, record.validated_topology_epoch) =
-                    (hash.as_i64(), validated);
+                    (hash.as_i64(), ready_epoch);
                 record.last_assignment_configs = Some(config.assignment.clone());
             })?;
         }
         if state == StreamsGroupState::Empty {
             self.start_initial_delay();
         }
-        let is_delayed = self.update_target(configured, realigns, update.is_new)?;
+        let is_delayed = self.update_target(configured, epoch_only, update.is_new)?;
         Ok(Outcome { is_delayed, has_new_tasks: self.reconcile_member(update.member, report)? })
     }
 
@@ -187,7 +187,7 @@ impl StreamsGroupMut<'_> {
         change(&mut record);
         self.write(Change::Group(GroupRecord::Metadata(Some(record))));
         if self.group.is_empty() {
-            self.group.typed.soft.shutdown = None;
+            self.group.typed.transient.shutdown = None;
         }
     }
 
@@ -258,9 +258,9 @@ impl StreamsGroupMut<'_> {
             ..StreamsHeartbeatResponse::default()
         };
         if update.has_new_endpoint || outcome.has_new_tasks && metadata.user_endpoint.is_some() {
-            self.group.typed.soft.endpoints.bump_epoch();
+            self.group.typed.transient.endpoints.bump_epoch();
         }
-        response.endpoint_epoch = self.group.typed.soft.endpoints.epoch;
+        response.endpoint_epoch = self.group.typed.transient.endpoints.epoch;
         if response.endpoint_epoch != request.endpoint_epoch {
             response.endpoints = Some(self.endpoints());
         }
@@ -295,7 +295,7 @@ impl StreamsGroupMut<'_> {
         if let Some(Status { code, detail }) = &configured.status {
             add(*code, detail.clone());
         }
-        if let Some(member) = &typed.soft.shutdown {
+        if let Some(member) = &typed.transient.shutdown {
             // Truncate the id, which could exceed the maximum string length of the response.
             let detail =
                 format!("The member {member:.256} has requested the application to shut down.");
@@ -313,7 +313,7 @@ impl StreamsGroupMut<'_> {
     }
 
     fn record_shutdown_request(&mut self, request: &StreamsHeartbeat<'_>) {
-        let shutdown = &mut self.group.typed.soft.shutdown;
+        let shutdown = &mut self.group.typed.transient.shutdown;
         if request.shutdown_application && shutdown.is_none() {
             info!(group = self.id, member = request.member_id, "application shutdown requested");
             *shutdown = Some(request.member_id.into());

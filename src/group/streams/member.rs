@@ -12,7 +12,7 @@ use super::request::{StreamsGroupError, StreamsHeartbeat, TaskOffset};
 use super::tasks::Task;
 use crate::codec::SHORT_STRING_MAX;
 use crate::group::heap::{self, HeapSize};
-use crate::group::modern::{Change, Member, MetadataRecord, Sender};
+use crate::group::modern::{Change, Member, MetadataRecord, Requester};
 use crate::group::runtime::{MemberKey, Usage};
 use crate::group::shared_list::SharedList;
 use crate::group_record::Endpoint;
@@ -70,7 +70,7 @@ fn fits_record(metadata: &MemberMetadata) -> bool {
 
 /// Returns the member metadata after a request, or `None` if it is unchanged. Unchanged metadata
 /// causes no allocation, unless the request has unsorted tags.
-fn updated(
+fn updated_metadata(
     stored: &MemberMetadata,
     request: &StreamsHeartbeat<'_>,
 ) -> Result<Option<MemberMetadata>, StreamsGroupError> {
@@ -123,7 +123,7 @@ pub(super) struct MemberUpdate {
     pub(super) is_new: bool,
     pub(super) has_new_endpoint: bool,
     /// The reason for a new group epoch, if there is one.
-    pub(super) bump: Option<&'static str>,
+    pub(super) bump_reason: Option<&'static str>,
 }
 
 /// A member's cumulative changelog offsets and end offsets, each sorted by task.
@@ -146,7 +146,7 @@ impl HeapSize for TaskOffsets {
 }
 
 /// Sorts the offsets of a request by task. A duplicate task is an error.
-fn by_task(
+fn sort_offsets(
     field: &'static str,
     sent: &[TaskOffset<'_>],
 ) -> Result<SharedList<(Task, i64)>, StreamsGroupError> {
@@ -171,19 +171,19 @@ impl StreamsGroupMut<'_> {
     /// Applies the fields of a heartbeat to its member, which is created or replaced if need be.
     pub(super) fn update_member(
         &mut self,
-        sender: Sender,
+        requester: Requester,
         request: &StreamsHeartbeat<'_>,
     ) -> Result<MemberUpdate, StreamsGroupError> {
         let id = request.member_id;
-        let (key, mut bump) = match sender {
-            Sender::Member(key) => (Some(key), None),
-            Sender::New => (None, None),
-            Sender::Replaces(former) => {
+        let (key, mut bump_reason) = match requester {
+            Requester::Member(key) => (Some(key), None),
+            Requester::New => (None, None),
+            Requester::Replaces(former) => {
                 let has_displaced = self.replace_member(former, id, |_, _| {})?;
                 if self.group.len() == 1 {
                     // Deviation: the whole application has restarted, so the shutdown has taken
                     // place. Kafka shuts it down once more.
-                    self.group.typed.soft.shutdown = None;
+                    self.group.typed.transient.shutdown = None;
                 }
                 (self.group.find(id), has_displaced.then_some("member replaced"))
             }
@@ -191,7 +191,7 @@ impl StreamsGroupMut<'_> {
         let blank = MemberMetadata::blank();
         let before = key.and_then(|key| self.group.member(key)).map_or(&blank, Member::metadata);
         let mut has_new_endpoint = false;
-        if let Some(metadata) = updated(before, request)? {
+        if let Some(metadata) = updated_metadata(before, request)? {
             let bytes = metadata.heap_size().saturating_sub(before.heap_size());
             let member_bytes = size_of::<Member<Streams>>() + Member::<Streams>::bytes(id);
             let growth = if key.is_some() {
@@ -206,13 +206,13 @@ impl StreamsGroupMut<'_> {
                 || metadata.client_tags != before.client_tags
                 || metadata.process_id != before.process_id;
             if changes_assignor_input || request.instance_id.is_none() {
-                bump = Some(if key.is_some() { "member changed" } else { "member joined" });
+                bump_reason = Some(if key.is_some() { "member changed" } else { "member joined" });
             }
             has_new_endpoint = metadata.user_endpoint != before.user_endpoint;
             self.write(Change::Metadata(id, Some(Box::new(metadata))));
         }
         let member = key.or_else(|| self.group.find(id)).ok_or(StreamsGroupError::UnknownMember)?;
-        Ok(MemberUpdate { member, is_new: key.is_none(), has_new_endpoint, bump })
+        Ok(MemberUpdate { member, is_new: key.is_none(), has_new_endpoint, bump_reason })
     }
 
     /// The task offsets of a member after its request; `None` if they stay as they are.
@@ -227,10 +227,10 @@ impl StreamsGroupMut<'_> {
             return Ok(None);
         }
         let stored =
-            self.group.typed.soft.task_offsets(request.member_id).cloned().unwrap_or_default();
+            self.group.typed.transient.task_offsets(request.member_id).cloned().unwrap_or_default();
         let stored_bytes = stored.heap_size();
         let list =
-            |field, sent: Option<_>, stored| sent.map_or(Ok(stored), |it| by_task(field, it));
+            |field, sent: Option<_>, stored| sent.map_or(Ok(stored), |it| sort_offsets(field, it));
         let offsets = TaskOffsets {
             offsets: list("TaskOffsets", request.task_offsets, stored.offsets)?,
             end_offsets: list("TaskEndOffsets", request.task_end_offsets, stored.end_offsets)?,

@@ -118,7 +118,7 @@ fn advance(
 ) -> CurrentTasks {
     let assigned = &member.assigned.tasks;
     // `converted` has the old roles of tasks that go from standby to warm-up, or back.
-    let (mut kept, mut free, mut converted) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut kept, mut unblocked, mut converted) = (Vec::new(), Vec::new(), Vec::new());
     let mut is_waiting = false;
     for (role, task) in target.tasks.iter() {
         if assigned.contains(role, task) {
@@ -132,19 +132,19 @@ fn advance(
             kept.push((role, task));
             converted.push((counterpart(role), task));
         } else {
-            free.push((role, task));
+            unblocked.push((role, task));
         }
     }
-    let (converted, free_tasks) = (collect(converted), collect(free.iter().copied()));
+    let (converted, grantable) = (to_tasks(converted), to_tasks(unblocked.iter().copied()));
     let is_promoted =
         |&(role, task): &(TaskRole, &Task)| role != Active && target.tasks.contains(Active, task);
-    let revoked = collect(assigned.iter().filter(|held @ &(role, task)| {
+    let revoked = to_tasks(assigned.iter().filter(|held @ &(role, task)| {
         !target.tasks.contains(role, task) && !converted.contains(role, task) && !is_promoted(held)
     }));
     let is_revoking = !revoked.is_empty() && target.may_run(&revoked);
     // A task stays in its old role until it is promoted, so that its state stays open.
     let promoted = assigned.iter().filter(is_promoted);
-    kept.extend(promoted.filter(|(_, task)| is_revoking || !free_tasks.contains(Active, task)));
+    kept.extend(promoted.filter(|(_, task)| is_revoking || !grantable.contains(Active, task)));
 
     let with_epochs = |tasks: Tasks| {
         let epoch = |task: &Task| member.assigned.epoch_of(&task.subtopology, task.partition);
@@ -154,11 +154,11 @@ fn advance(
     let (state, epoch, pending) = if is_revoking {
         (MemberState::Unrevoked, revocation_epoch, with_epochs(revoked))
     } else {
-        kept.extend(free);
+        kept.extend(unblocked);
         let state = if is_waiting { MemberState::Unreleased } else { MemberState::Stable };
         (state, target.epoch, OwnedTasks::EMPTY)
     };
-    let assigned = with_epochs(collect(kept));
+    let assigned = with_epochs(to_tasks(kept));
     CurrentTasks { state, epoch, previous_epoch: member.epoch, assigned, pending }
 }
 
@@ -167,6 +167,6 @@ fn counterpart(role: TaskRole) -> TaskRole {
     if role == Standby { Warmup } else { Standby }
 }
 
-fn collect<'t>(tasks: impl IntoIterator<Item = (TaskRole, &'t Task)>) -> Tasks {
+fn to_tasks<'t>(tasks: impl IntoIterator<Item = (TaskRole, &'t Task)>) -> Tasks {
     tasks.into_iter().map(|(role, task)| (role, task.clone())).collect()
 }

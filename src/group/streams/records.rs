@@ -28,7 +28,7 @@ pub(in crate::group) fn change_of(value: Value<'_>) -> Change<'_, Streams> {
         Value::Metadata(mut value) => {
             if let Some(value) = &mut value {
                 let configs = value.last_assignment_configs.take().into_iter().flatten();
-                let configs = by_key(configs.map(|config| (config.key, config.value)));
+                let configs = dedup_keys(configs.map(|config| (config.key, config.value)));
                 let configs = configs.map(|(key, value)| AssignmentConfig { key, value });
                 value.last_assignment_configs = Some(configs.collect());
             }
@@ -42,7 +42,7 @@ pub(in crate::group) fn change_of(value: Value<'_>) -> Change<'_, Streams> {
         }
         Value::MemberMetadata(id, mut value) => {
             if let Some(value) = &mut value {
-                value.client_tags = by_key(core::mem::take(&mut value.client_tags)).collect();
+                value.client_tags = dedup_keys(core::mem::take(&mut value.client_tags)).collect();
             }
             Change::Metadata(id, value.map(Box::new))
         }
@@ -58,7 +58,7 @@ pub(in crate::group) fn change_of(value: Value<'_>) -> Change<'_, Streams> {
 }
 
 /// Sorts pairs by key. For duplicate keys the last pair wins.
-fn by_key<K: Ord, V>(pairs: impl IntoIterator<Item = (K, V)>) -> impl Iterator<Item = (K, V)> {
+fn dedup_keys<K: Ord, V>(pairs: impl IntoIterator<Item = (K, V)>) -> impl Iterator<Item = (K, V)> {
     let mut map = BTreeMap::new();
     map.extend(pairs);
     map.into_iter()

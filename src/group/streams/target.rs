@@ -17,7 +17,7 @@ use crate::group::runtime::TimerKey;
 
 /// The memory of a task's input topic in the endpoint list, if no other task of the member reads
 /// that topic.
-const INPUT_BYTES: usize = 256;
+const INPUT_TOPIC_BYTES: usize = 256;
 
 impl StreamsGroup {
     /// The value of an assignment config in the group's record.
@@ -46,7 +46,7 @@ impl StreamsGroupMut<'_> {
     /// configured. If that is not possible now, the next heartbeat assigns them.
     pub(in crate::group) fn end_initial_delay(&mut self) {
         self.timers.cancel(&mut self.group.typed.initial_delay);
-        if let Some(configuration) = self.group.typed.soft.configuration.clone()
+        if let Some(configuration) = self.group.typed.transient.configuration.clone()
             && let Ok(configured) = &configuration.topology
             && !self.group.is_empty()
         {
@@ -56,20 +56,20 @@ impl StreamsGroupMut<'_> {
     }
 
     /// Computes a new target assignment if the group needs one. Returns whether the assignment is
-    /// delayed. With `realigns`, the current targets are kept for the new epoch.
+    /// delayed. With `epoch_only`, the current targets are kept for the new epoch.
     ///
     /// If the tasks exceed the limits, a new member is rejected. Existing members keep the old
     /// assignment, and the group backs off.
     pub(super) fn update_target(
         &mut self,
         configured: &ConfiguredTopology,
-        realigns: bool,
+        epoch_only: bool,
         is_new_member: bool,
     ) -> Result<bool, StreamsGroupError> {
         if self.group.typed.initial_delay.is_some() || !self.group.needs_target() {
             return Ok(self.group.typed.initial_delay.is_some());
         }
-        if realigns {
+        if epoch_only {
             self.write(Change::TargetMetadata(Some((
                 self.group.epoch(),
                 self.group.assignment_time(),
@@ -112,7 +112,7 @@ impl StreamsGroupMut<'_> {
             let tasks = tasks.saturating_mul(if subtopology.is_stateful { replicas } else { 1 });
             let topology = self.group.typed.topology.as_ref();
             let inputs = topology.map_or(0, |topology| topology.inputs(&subtopology.id).len());
-            let list = 2 * heap::allocation(subtopology.id.len() + 1) + inputs * INPUT_BYTES;
+            let list = 2 * heap::allocation(subtopology.id.len() + 1) + inputs * INPUT_TOPIC_BYTES;
             let lists = tasks.min(2 * members).saturating_mul(list);
             tasks.saturating_mul(TASK_BYTES + inputs * 2 * size_of::<i32>()).saturating_add(lists)
         };
@@ -178,7 +178,7 @@ impl<'g> MemberInput<'g> {
         };
         let (assigned, tags) =
             (&member.assignment().assigned.tasks, &member.metadata().client_tags);
-        let reported = group.typed.soft.task_offsets(member.id()).cloned().unwrap_or_default();
+        let reported = group.typed.transient.task_offsets(member.id()).cloned().unwrap_or_default();
         Self {
             member,
             tags: tags.iter().map(|(key, value)| (&**key, &**value)).collect(),

@@ -170,7 +170,7 @@ impl FormatRequest<'_> {
                 Err(FormatError::StaticVoters)
             }
             InitialQuorum::Standalone if !has_controller => Err(FormatError::StandaloneBroker),
-            InitialQuorum::Standalone => self.standalone(random).map(Some),
+            InitialQuorum::Standalone => self.standalone_voters(random).map(Some),
             InitialQuorum::Unspecified if has_controller && is_dynamic => {
                 Err(FormatError::QuorumUnspecified)
             }
@@ -180,7 +180,7 @@ impl FormatRequest<'_> {
     }
 
     /// Returns the initial voters for `--standalone`: only this node.
-    fn standalone(
+    fn standalone_voters(
         &self,
         random: &mut (impl Random + ?Sized),
     ) -> Result<DynamicVoters, FormatError> {

@@ -86,7 +86,7 @@ impl NodeConfig {
             ProcessRoles::Broker => self.check_broker()?,
             ProcessRoles::Controller => {
                 self.check_listeners()?;
-                self.check_only_controller()?;
+                self.check_controller_only_node()?;
             }
             ProcessRoles::Combined => self.check_listeners()?,
         }
@@ -152,7 +152,7 @@ impl NodeConfig {
         })
     }
 
-    fn check_only_controller(&self) -> Result<(), NodeConfigError> {
+    fn check_controller_only_node(&self) -> Result<(), NodeConfigError> {
         if let Some(other) = self.listeners.iter().find(|it| !self.is_controller_listener(it)) {
             let listener = other.listener.clone();
             return Err(NodeConfigError::ControllerListensAsBroker { listener });

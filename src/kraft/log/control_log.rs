@@ -207,9 +207,9 @@ impl ControlLog {
     /// `Deviation:` Kafka trims the history at `end_offset` instead, and so may drop the voter set
     /// that another snapshot with the same end offset must contain.
     pub fn on_snapshot(&mut self, end_offset: i64) {
-        let last = end_offset.saturating_sub(1);
-        self.voters.truncate_old_entries(last);
-        self.versions.truncate_old_entries(last);
+        let last_offset = end_offset.saturating_sub(1);
+        self.voters.truncate_old_entries(last_offset);
+        self.versions.truncate_old_entries(last_offset);
     }
 
     /// The next offset to read. -1 if nothing has been read; 0 once the bootstrap checkpoint is
@@ -274,9 +274,9 @@ impl ControlLog {
         end_offset: i64,
         last_contained_log_timestamp: Timestamp,
     ) -> Result<SnapshotHeader, NotReadError> {
-        let last = end_offset.saturating_sub(1);
-        let kraft_version = self.kraft_version_at(last)?;
-        let voters = self.voters_at(last)?.cloned();
+        let last_offset = end_offset.saturating_sub(1);
+        let kraft_version = self.kraft_version_at(last_offset)?;
+        let voters = self.voters_at(last_offset)?.cloned();
         Ok(SnapshotHeader { last_contained_log_timestamp, kraft_version, voters })
     }
 
@@ -303,8 +303,8 @@ impl ControlLog {
     /// Checks that a batch starts at the read position, and returns the position after it.
     fn check_position(&self, base_offset: i64, end: Option<i64>) -> Result<i64, ControlLogError> {
         let expected = self.log_position();
-        let position = ControlLogError::Position { expected, base_offset };
-        end.filter(|&end| base_offset == expected && end > base_offset).ok_or(position)
+        let position_error = ControlLogError::Position { expected, base_offset };
+        end.filter(|&end| base_offset == expected && end > base_offset).ok_or(position_error)
     }
 
     fn apply(&mut self, offset: i64, record: &ControlRecord) -> Result<(), HistoryError> {

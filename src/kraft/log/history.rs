@@ -42,7 +42,7 @@ impl<T> LogHistory<T> {
 
     /// The value in effect at `offset`, including a record at that offset. O(log n).
     pub fn value_at_or_before(&self, offset: i64) -> Option<&T> {
-        let after = self.entries.partition_point(|&(at, _)| at <= offset);
+        let after = self.entries.partition_point(|&(entry_offset, _)| entry_offset <= offset);
         self.entries.get(after.checked_sub(1)?).map(|(_, value)| value)
     }
 
@@ -53,12 +53,13 @@ impl<T> LogHistory<T> {
 
     /// Drops the values from `end_offset` on, which is where the log now ends.
     pub fn truncate_new_entries(&mut self, end_offset: i64) {
-        self.entries.truncate(self.entries.partition_point(|&(at, _)| at < end_offset));
+        self.entries
+            .truncate(self.entries.partition_point(|&(entry_offset, _)| entry_offset < end_offset));
     }
 
     /// Drops the values that were superseded at or before `start_offset`. O(n).
     pub fn truncate_old_entries(&mut self, start_offset: i64) {
-        let after = self.entries.partition_point(|&(at, _)| at <= start_offset);
+        let after = self.entries.partition_point(|&(entry_offset, _)| entry_offset <= start_offset);
         self.entries.drain(..after.saturating_sub(1));
     }
 

@@ -122,10 +122,10 @@ impl LogIndex {
             return LogPosition::Valid;
         }
         if let (Some(earliest), Some(latest)) = (self.snapshots.first(), self.snapshots.last()) {
-            let is_before = offset < self.start_offset
+            let needs_snapshot = offset < self.start_offset
                 || offset == self.start_offset && epoch != earliest.epoch
                 || epoch < earliest.epoch;
-            if is_before {
+            if needs_snapshot {
                 return LogPosition::Snapshot(*latest);
             }
         }
@@ -227,8 +227,8 @@ impl LogIndex {
     /// Replaces the log by an empty one that starts at the latest snapshot's end offset, if that
     /// snapshot is ahead of the whole log. Returns whether the log was replaced.
     pub fn truncate_to_latest_snapshot(&mut self) -> bool {
-        let newest = self.epochs.latest().map_or(0, |latest| latest.epoch);
-        let end = OffsetAndEpoch::new(self.end_offset, newest);
+        let latest_epoch = self.epochs.latest().map_or(0, |latest| latest.epoch);
+        let end = OffsetAndEpoch::new(self.end_offset, latest_epoch);
         let Some(latest) = self.latest_snapshot().filter(|latest| Self::is_ahead(*latest, end))
         else {
             return false;

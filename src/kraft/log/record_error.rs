@@ -128,7 +128,7 @@ pub enum EncodeError {
 pub(super) const NO_TAGGED_FIELDS: u8 = 0;
 
 /// The longest string, in bytes.
-const MAX_STRING: usize = 32_767;
+const MAX_STRING_BYTES: usize = 32_767;
 
 impl From<Malformed> for RecordError {
     fn from(malformed: Malformed) -> Self {
@@ -136,8 +136,8 @@ impl From<Malformed> for RecordError {
             Malformed::Truncated { field, needed, remaining } => {
                 Self::Truncated { field, needed, remaining }
             }
-            Malformed::Overlong { field } => Self::VarintTooLong { field },
-            Malformed::Length { field, .. } => Self::Null { field },
+            Malformed::VarintTooLong { field } => Self::VarintTooLong { field },
+            Malformed::InvalidLength { field, .. } => Self::Null { field },
             Malformed::NotUtf8 { field } => Self::NotUtf8 { field },
         }
     }
@@ -166,7 +166,7 @@ pub(super) fn read_string<'a>(
 ) -> Result<&'a [u8], RecordError> {
     let length = reader.uvarint(field)?.checked_sub(1).ok_or(RecordError::Null { field })?;
     let length = length as usize;
-    if length > MAX_STRING {
+    if length > MAX_STRING_BYTES {
         return Err(RecordError::StringTooLong { field, length });
     }
     Ok(reader.take(length, field)?)
@@ -189,7 +189,7 @@ pub(super) fn put_length(length: usize, out: &mut Vec<u8>) -> Result<(), EncodeE
 /// Writes a string.
 pub(super) fn put_string(string: &str, out: &mut Vec<u8>) -> Result<(), EncodeError> {
     let length = string.len();
-    if length > MAX_STRING {
+    if length > MAX_STRING_BYTES {
         return Err(EncodeError::StringTooLong { length });
     }
     put_length(length, out)?;

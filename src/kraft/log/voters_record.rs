@@ -185,10 +185,10 @@ fn read_endpoints(
     previous: Option<&Endpoints>,
 ) -> Result<Endpoints, InvalidVoter> {
     Endpoints::try_new(count, |index| {
-        let known =
-            previous.and_then(|previous| previous.iter().nth(index)).map(|known| &known.listener);
-        let (listener, host, port) = read_endpoint(reader, |name| match known {
-            Some(known) if known.as_str().as_bytes() == name => Ok(known.clone()),
+        let shared_name =
+            previous.and_then(|previous| previous.iter().nth(index)).map(|entry| &entry.listener);
+        let (listener, host, port) = read_endpoint(reader, |name| match shared_name {
+            Some(shared_name) if shared_name.as_str().as_bytes() == name => Ok(shared_name.clone()),
             _ => Ok::<_, InvalidVoter>(ListenerName::normalised(utf8("name", name)?)?),
         })?;
         // Upper-casing can lengthen a name, and the voters must be encodable for a snapshot.

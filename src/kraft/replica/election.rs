@@ -76,10 +76,10 @@ impl Replica {
             && (state.can_grant_vote(candidate, is_up_to_date, is_pre_vote)
                 || is_pre_vote && is_up_to_date && self.has_fetch_timed_out(context.now));
         if granted && !is_pre_vote && state.voted_key().is_none() {
-            let latest = LogVoters::from(&self.control);
+            let latest_voters = LogVoters::from(&self.control_log);
             let (random, now) = (&mut context.random, context.now);
             let entered =
-                self.quorum.vote_for(self.quorum.epoch(), candidate, latest, random, now)?;
+                self.quorum.vote_for(self.quorum.epoch(), candidate, latest_voters, random, now)?;
             self.on_transition(entered, context);
         }
         Ok(Ok(granted))
@@ -119,9 +119,10 @@ impl Replica {
         leader_id: Option<i32>,
         context: &mut Context<'_>,
     ) -> Result<(), Fatal> {
-        let latest = LogVoters::from(&self.control);
+        let latest_voters = LogVoters::from(&self.control_log);
         let (random, now) = (&mut context.random, context.now);
-        let entered = self.quorum.become_unattached(epoch, leader_id, latest, random, now)?;
+        let entered =
+            self.quorum.become_unattached(epoch, leader_id, latest_voters, random, now)?;
         self.on_transition(entered, context);
         self.fail_delayed_fetches(ErrorCode::NotLeaderOrFollower);
         self.notify_leader_change();
@@ -131,8 +132,9 @@ impl Replica {
 
     /// Starts an election with a round of pre-votes.
     pub(super) fn become_prospective(&mut self, context: &mut Context<'_>) -> Result<(), Fatal> {
-        let latest = LogVoters::from(&self.control);
-        let entered = self.quorum.become_prospective(latest, &mut context.random, context.now)?;
+        let latest_voters = LogVoters::from(&self.control_log);
+        let entered =
+            self.quorum.become_prospective(latest_voters, &mut context.random, context.now)?;
         self.on_transition(entered, context);
         self.connections.reset_all();
         self.count_votes(context)
@@ -141,8 +143,9 @@ impl Replica {
     /// Transitions to candidate, which requests binding votes. The pre-vote round is cut short by
     /// this transition if a peer does not support pre-votes.
     pub(super) fn become_candidate(&mut self, context: &mut Context<'_>) -> Result<(), Fatal> {
-        let latest = LogVoters::from(&self.control);
-        let entered = self.quorum.become_candidate(latest, &mut context.random, context.now)?;
+        let latest_voters = LogVoters::from(&self.control_log);
+        let entered =
+            self.quorum.become_candidate(latest_voters, &mut context.random, context.now)?;
         self.on_transition(entered, context);
         self.notify_leader_change();
         self.connections.reset_all();

@@ -108,8 +108,11 @@ impl Replica {
 
     /// Whether a message names a different leader for the current epoch than the known leader.
     pub(super) fn contradicts_known_leader(&self, leader_id: Option<i32>, epoch: i32) -> bool {
-        let known = self.leader_id();
-        epoch == self.quorum.epoch() && leader_id.is_some() && known.is_some() && leader_id != known
+        let known_leader = self.leader_id();
+        epoch == self.quorum.epoch()
+            && leader_id.is_some()
+            && known_leader.is_some()
+            && leader_id != known_leader
     }
 
     /// Returns the leader's endpoints from the message or, if it has none, from the latest voter
@@ -117,12 +120,12 @@ impl Replica {
     pub(super) fn resolve_leader_endpoints(
         &self,
         leader_id: i32,
-        received: &Endpoints,
+        message_endpoints: &Endpoints,
     ) -> Endpoints {
-        if received.is_empty() {
-            self.control.voters().endpoints(leader_id)
+        if message_endpoints.is_empty() {
+            self.control_log.voters().endpoints(leader_id)
         } else {
-            received.clone()
+            message_endpoints.clone()
         }
     }
 
@@ -144,12 +147,12 @@ impl Replica {
             };
         }
         let Some(leader_id) = leader_id else { return Ok(()) };
-        let known = self.leader_id();
-        if known.is_none() {
+        let known_leader = self.leader_id();
+        if known_leader.is_none() {
             return self.on_leader_discovered(leader_id, endpoints, context);
         }
         let known_endpoints = self.quorum.state().leader_endpoints().map_or(0, Endpoints::len);
-        if endpoints.len() > known_endpoints && known != self.config.quorum.local_id {
+        if endpoints.len() > known_endpoints && known_leader != self.config.quorum.local_id {
             return self.become_follower(epoch, leader_id, endpoints, context);
         }
         Ok(())
@@ -165,8 +168,8 @@ impl Replica {
         if !endpoints.is_empty() {
             return self.become_follower(self.quorum.epoch(), leader_id, endpoints, context);
         }
-        let latest = LogVoters::from(&self.control);
-        let entered = self.quorum.note_leader(leader_id, latest, context.now)?;
+        let latest_voters = LogVoters::from(&self.control_log);
+        let entered = self.quorum.note_leader(leader_id, latest_voters, context.now)?;
         self.on_transition(entered, context);
         self.notify_leader_change();
         self.connections.reset_all();
@@ -180,9 +183,10 @@ impl Replica {
         endpoints: Endpoints,
         context: &mut Context<'_>,
     ) -> Result<(), Fatal> {
-        let latest = LogVoters::from(&self.control);
+        let latest_voters = LogVoters::from(&self.control_log);
         let now = context.now;
-        let entered = self.quorum.become_follower(epoch, leader_id, endpoints, latest, now)?;
+        let entered =
+            self.quorum.become_follower(epoch, leader_id, endpoints, latest_voters, now)?;
         self.drop_download();
         self.on_transition(entered, context);
         self.notify_leader_change();
@@ -202,11 +206,11 @@ impl Replica {
     pub(super) fn poll_voter(&mut self, context: &mut Context<'_>) -> Result<i64, Fatal> {
         let now = context.now;
         let EpochState::Follower(follower) = self.quorum.state() else { return Ok(i64::MAX) };
-        let remaining = follower.remaining_fetch_ms(now);
-        if remaining == 0 {
+        let remaining_ms = follower.remaining_fetch_ms(now);
+        if remaining_ms == 0 {
             // During a truncation or a snapshot installation, the log end offset and the voter set
             // are unknown.
-            if self.log_change.is_some() {
+            if self.pending_log_change.is_some() {
                 return Ok(i64::MAX);
             }
             return self.become_prospective(context).map(|()| 0);
@@ -216,7 +220,7 @@ impl Replica {
         } else {
             self.fetch_from_best_node(context)
         };
-        Ok(wait_ms.min(remaining))
+        Ok(wait_ms.min(remaining_ms))
     }
 
     /// Sends `UpdateRaftVoter` if the leader does not have this voter's current endpoints and
@@ -224,12 +228,12 @@ impl Replica {
     fn update_voter(&mut self, context: &mut Context<'_>) -> i64 {
         let EpochState::Follower(follower) = self.quorum.state() else { return i64::MAX };
         let local = self.config.quorum.local_node();
-        let is_needed = if self.control.kraft_version().is_reconfiguration_supported() {
-            local.as_ref().is_some_and(|local| self.control.voters().voter_needs_update(local))
+        let needs_update = if self.control_log.kraft_version().is_reconfiguration_supported() {
+            local.as_ref().is_some_and(|local| self.control_log.voters().voter_needs_update(local))
         } else {
             !follower.has_updated_leader()
         };
-        let Some(local) = local.filter(|_| is_needed) else {
+        let Some(local) = local.filter(|_| needs_update) else {
             if let Some(follower) = self.follower_mut() {
                 follower.restart_update_voter(context.now);
             }
@@ -249,14 +253,14 @@ impl Replica {
         let EpochState::Follower(follower) = self.quorum.state() else { return i64::MAX };
         let may_join = self.config.can_become_voter
             && self.config.auto_join
-            && self.control.kraft_version().is_reconfiguration_supported()
+            && self.control_log.kraft_version().is_reconfiguration_supported()
             && follower.update_voter_due(context.now);
         let Some(local) = self.config.quorum.local_node().filter(|_| may_join) else {
             return self.fetch_from_best_node(context);
         };
         // This node id may still be a voter with another directory id. That voter has to be removed
         // first.
-        let request = match self.control.voters().get(local.key.id) {
+        let request = match self.control_log.voters().get(local.key.id) {
             Some(old) => Request::RemoveVoter(old.key),
             None => Request::AddVoter(AddVoterRequest {
                 timeout_ms: i32::try_from(self.config.request_timeout_ms).unwrap_or(i32::MAX),
@@ -300,7 +304,7 @@ impl Replica {
         if self.connections.has_any_in_flight(context.now) {
             return self.connections.bootstrap_backoff_ms(context.now);
         }
-        let request = match &self.download {
+        let request = match &self.snapshot_download {
             Some(download) => Request::FetchSnapshot(FetchSnapshotRequest {
                 replica: self.fetcher_key(),
                 leader_epoch: self.quorum.epoch(),
@@ -329,14 +333,15 @@ impl Replica {
     }
 
     fn fetch_request(&self) -> Request {
-        let known = self.quorum.state().high_watermark();
+        let high_watermark = self.quorum.state().high_watermark();
         Request::Fetch(FetchRecordsRequest {
             replica: self.fetcher_key(),
             leader_epoch: self.quorum.epoch(),
             log_end: self.log.end(),
             max_wait_ms: i32::try_from(self.config.fetch_max_wait_ms).unwrap_or(i32::MAX),
             max_bytes: self.config.fetch_max_bytes,
-            high_watermark: known.map_or(KnownHighWatermark::Unknown, KnownHighWatermark::At),
+            high_watermark: high_watermark
+                .map_or(KnownHighWatermark::Unknown, KnownHighWatermark::At),
         })
     }
 
@@ -350,7 +355,7 @@ impl Replica {
     /// or snapshot installation may be in progress, and a replica that may vote must have flushed
     /// its log.
     fn may_report_log_end(&self) -> bool {
-        self.log_change.is_none()
+        self.pending_log_change.is_none()
             && (!self.must_flush_fetched_records() || self.flushed_offset >= self.log.end_offset())
     }
 
@@ -373,10 +378,12 @@ impl Replica {
         let EpochState::Follower(follower) = self.quorum.state() else {
             return Ok(Connection::BackOff);
         };
-        let known = follower.high_watermark();
+        let known_high_watermark = follower.high_watermark();
         let mut made_progress = true;
         if let Some(diverging) = fetched.diverging {
-            if let Some(high_watermark) = known.filter(|known| diverging.offset < *known) {
+            if let Some(high_watermark) =
+                known_high_watermark.filter(|offset| diverging.offset < *offset)
+            {
                 return Err(Fatal::Diverged { offset: diverging.offset, high_watermark });
             }
             self.truncate(self.log.truncation_offset(diverging))?;
@@ -394,7 +401,8 @@ impl Replica {
             }
             // Records fetched from another server may have brought the log up to the snapshot's end
             // offset. The snapshot must not replace the log in that case.
-            if self.download.is_some_and(|download| !self.log.is_behind(download.snapshot)) {
+            if self.snapshot_download.is_some_and(|download| !self.log.is_behind(download.snapshot))
+            {
                 self.drop_download();
             }
         }

@@ -30,9 +30,9 @@ pub(super) struct RejectedFetches {
     /// The leader's own epoch.
     epoch: i32,
     /// The time of the first rejection in the series.
-    since: Monotonic,
+    first_rejected_at: Monotonic,
     /// The time of the latest rejection.
-    latest: Monotonic,
+    last_rejected_at: Monotonic,
 }
 
 /// A delayed fetch, which waits for records or for a new high watermark.
@@ -57,7 +57,7 @@ pub(super) struct DelayedFetches {
 
 impl DelayedFetches {
     /// The maximum number of delayed fetches. Each fetching replica has one delayed fetch.
-    const MAX: usize = 10_000;
+    const MAX_FETCHES: usize = 10_000;
 
     pub(super) fn len(&self) -> usize {
         self.fetches.len()
@@ -71,7 +71,7 @@ impl DelayedFetches {
         self.next_sequence = sequence.wrapping_add(1);
         self.deadlines.insert((fetch.deadline, sequence));
         self.fetches.insert(sequence, fetch);
-        if self.fetches.len() <= Self::MAX {
+        if self.fetches.len() <= Self::MAX_FETCHES {
             return None;
         }
         let (_, evicted_sequence) = self.deadlines.pop_last()?;
@@ -170,10 +170,10 @@ impl Replica {
             return (error, body);
         }
         let OffsetAndEpoch { offset, epoch } = request.log_end;
-        let latest =
+        let latest_snapshot =
             self.log.latest_snapshot().filter(|id| offset == 0 && *id != OffsetAndEpoch::BOOTSTRAP);
         let position =
-            latest.map_or_else(|| self.log.position(offset, epoch), LogPosition::Snapshot);
+            latest_snapshot.map_or_else(|| self.log.position(offset, epoch), LogPosition::Snapshot);
         match position {
             LogPosition::Diverging(end) => body.diverging = Some(end),
             LogPosition::Snapshot(id) => body.snapshot = Some(id),
@@ -202,8 +202,9 @@ impl Replica {
         context: &mut Context<'_>,
     ) -> Result<(), ErrorCode> {
         let leader = self.leader_mut().ok_or(ErrorCode::NotLeaderOrFollower)?;
-        let moved = leader.fetched(replica, offset, context.now);
-        if let Some(high_watermark) = moved.map_err(|_| ErrorCode::UnknownServerError)?
+        let new_high_watermark = leader.fetched(replica, offset, context.now);
+        if let Some(high_watermark) =
+            new_high_watermark.map_err(|_| ErrorCode::UnknownServerError)?
             && let Err(fatal) = self.commit_as_leader(high_watermark, context)
         {
             // The committed records could not be delivered to the state machine, which is fatal.
@@ -249,11 +250,12 @@ impl Replica {
         let timeout_ms = i64::from(self.config.quorum.fetch_timeout_ms);
         let (epoch, now) = (self.quorum.epoch(), context.now);
         let rejected = self.rejected_fetches.filter(|rejected| {
-            rejected.epoch == epoch && now.millis_since(rejected.latest) <= timeout_ms
+            rejected.epoch == epoch && now.millis_since(rejected.last_rejected_at) <= timeout_ms
         });
-        let since = rejected.map_or(now, |rejected| rejected.since);
-        if now.millis_since(since) < timeout_ms {
-            self.rejected_fetches = Some(RejectedFetches { epoch, since, latest: now });
+        let first_rejected_at = rejected.map_or(now, |rejected| rejected.first_rejected_at);
+        if now.millis_since(first_rejected_at) < timeout_ms {
+            self.rejected_fetches =
+                Some(RejectedFetches { epoch, first_rejected_at, last_rejected_at: now });
             return Ok(());
         }
         self.become_unattached(request.leader_epoch, None, context)?;
@@ -296,12 +298,12 @@ impl Replica {
     /// Transitions to leader after a won election, and queues the epoch's first control records.
     pub(super) fn become_leader(&mut self, context: &mut Context<'_>) -> Result<(), Fatal> {
         let end_offset = self.log.end_offset();
-        let latest = LogVoters::from(&self.control);
-        let entered = self.quorum.become_leader(end_offset, latest, context.now)?;
+        let latest_voters = LogVoters::from(&self.control_log);
+        let entered = self.quorum.become_leader(end_offset, latest_voters, context.now)?;
         let EpochState::Leader(leader) = self.quorum.state() else { return Ok(()) };
         let epoch = leader.epoch();
         let granting = leader.granting_voters().iter().copied();
-        let records = self.control.epoch_start(leader.local(), granting)?;
+        let records = self.control_log.epoch_start(leader.local(), granting)?;
         self.on_transition(entered, context);
 
         self.log.start_epoch(epoch);
@@ -328,16 +330,19 @@ impl Replica {
         if is_shutting_down || must_resign {
             return self.resign_leadership(context).map(|()| 0);
         }
-        let change_wait = self.poll_voter_changes(now);
-        let append_wait = self.append_due_batches(context)?;
-        let begin_wait = self.begin_quorum_epoch(context);
+        let voter_change_wait_ms = self.poll_voter_changes(now);
+        let append_wait_ms = self.append_due_batches(context)?;
+        let begin_quorum_wait_ms = self.begin_quorum_epoch(context);
         let Some(leader) = self.leader_mut() else { return Ok(0) };
         // The leader's own removal may just have been committed, which requests a resignation.
         if leader.is_resignation_requested() {
             return Ok(0);
         }
-        let check_wait = leader.check_quorum_remaining_ms(now);
-        Ok(change_wait.min(append_wait).min(begin_wait).min(check_wait))
+        let check_quorum_wait_ms = leader.check_quorum_remaining_ms(now);
+        Ok(voter_change_wait_ms
+            .min(append_wait_ms)
+            .min(begin_quorum_wait_ms)
+            .min(check_quorum_wait_ms))
     }
 
     /// Sends `BeginQuorumEpoch` to the voters that have not fetched recently. Returns the
@@ -348,9 +353,9 @@ impl Replica {
             return i64::MAX;
         }
         let Some(leader) = self.leader_mut() else { return i64::MAX };
-        let remaining = leader.begin_quorum_remaining_ms(now);
-        if remaining > 0 {
-            return remaining;
+        let remaining_ms = leader.begin_quorum_remaining_ms(now);
+        if remaining_ms > 0 {
+            return remaining_ms;
         }
         let targets: Vec<ReplicaKey> =
             leader.begin_quorum_targets(now).map(ReplicaState::key).collect();
@@ -389,9 +394,9 @@ impl Replica {
         // Fail the fetches before the transition, while this replica is still the leader: the epoch
         // has no other leader.
         self.fail_delayed_fetches(ErrorCode::NotLeaderOrFollower);
-        let latest = LogVoters::from(&self.control);
+        let latest_voters = LogVoters::from(&self.control_log);
         let (random, now) = (&mut context.random, context.now);
-        let entered = self.quorum.become_resigned(successors, latest, random, now)?;
+        let entered = self.quorum.become_resigned(successors, latest_voters, random, now)?;
         self.on_transition(entered, context);
         self.connections.reset_all();
         Ok(())
@@ -402,7 +407,7 @@ impl Replica {
     pub(super) fn poll_resigned(&mut self, context: &mut Context<'_>) -> Result<i64, Fatal> {
         let EpochState::Resigned(state) = self.quorum.state() else { return Ok(i64::MAX) };
         let (epoch, leader_id) = (state.epoch, state.local_id);
-        let remaining = state.remaining_election_ms(context.now);
+        let remaining_ms = state.remaining_election_ms(context.now);
         let unacknowledged = state.unacknowledged().to_vec();
         let candidates = state.preferred_successors().to_vec();
         let mut wait_ms = i64::MAX;
@@ -419,11 +424,11 @@ impl Replica {
         if self.shutdown.is_some() {
             return Ok(wait_ms);
         }
-        if remaining == 0 {
-            let next = epoch.checked_add(1).ok_or(TransitionError::LastEpoch)?;
-            return self.become_unattached(next, None, context).map(|()| 0);
+        if remaining_ms == 0 {
+            let next_epoch = epoch.checked_add(1).ok_or(TransitionError::LastEpoch)?;
+            return self.become_unattached(next_epoch, None, context).map(|()| 0);
         }
-        Ok(wait_ms.min(remaining))
+        Ok(wait_ms.min(remaining_ms))
     }
 
     /// Records that a voter has responded to `BeginQuorumEpoch` or `EndQuorumEpoch`.

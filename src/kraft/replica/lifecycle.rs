@@ -99,7 +99,7 @@ impl Replica {
         if next != NextRead::Nothing || control.next_offset() != end_offset {
             return Err(StartReplicaError::ControlLog { read, end_offset });
         }
-        let bootstrap = if config.bootstrap.is_empty() {
+        let bootstrap_servers = if config.bootstrap.is_empty() {
             let voters = control.static_voters().iter();
             let nodes = voters.filter_map(|voter| {
                 let endpoint = voter.endpoints.get(&config.listener)?;
@@ -109,29 +109,35 @@ impl Replica {
         } else {
             config.bootstrap.clone()
         };
-        if bootstrap.is_empty() {
+        if bootstrap_servers.is_empty() {
             return Err(StartReplicaError::NobodyToAsk);
         }
-        let latest = LogVoters::from(&control);
+        let latest_voters = LogVoters::from(&control);
         let epoch = log.last_fetched_epoch();
-        let started =
-            QuorumState::start(config.quorum.clone(), election, epoch, latest, &mut random, now)?;
+        let started = QuorumState::start(
+            config.quorum.clone(),
+            election,
+            epoch,
+            latest_voters,
+            &mut random,
+            now,
+        )?;
 
         let connections =
-            Connections::new(bootstrap, config.retry_backoff_ms, config.request_timeout_ms);
+            Connections::new(bootstrap_servers, config.retry_backoff_ms, config.request_timeout_ms);
         let mut replica = Self {
             config,
             quorum: started.quorum,
             flushed_offset: end_offset,
             log,
             flush_requested_offset: end_offset,
-            log_change: None,
-            control,
+            pending_log_change: None,
+            control_log: control,
             connections,
             leader_state: None,
-            download: None,
+            snapshot_download: None,
             delayed_fetches: DelayedFetches::default(),
-            listener: ListenerContext::new(),
+            listener_context: ListenerContext::new(),
             rejected_fetches: None,
             shutdown: None,
             next_poll: Some(now),
@@ -166,7 +172,7 @@ impl Replica {
         let end_offset = self.flush_requested_offset.min(self.log.end_offset());
         let flush =
             (self.flushed_offset < end_offset).then_some(ReplicaEffect::Flush { end_offset });
-        let others = [self.log_change.as_ref(), self.listener.pending_delivery()];
+        let others = [self.pending_log_change.as_ref(), self.listener_context.pending_delivery()];
         flush.into_iter().chain(others.into_iter().flatten().cloned())
     }
 
@@ -224,7 +230,7 @@ impl Replica {
             EpochState::Unattached(_) if is_observer => Ok(self.fetch_from_bootstrap(context)),
             EpochState::Unattached(_) if self.shutdown.is_some() => Ok(i64::MAX),
             EpochState::Unattached(state) => match state.remaining_election_ms(now) {
-                0 if self.log_change.is_some() => Ok(i64::MAX),
+                0 if self.pending_log_change.is_some() => Ok(i64::MAX),
                 0 => self.become_prospective(context).map(|()| 0),
                 remaining => Ok(self.fetch_from_bootstrap(context).min(remaining)),
             },

@@ -42,7 +42,7 @@ impl Replica {
     /// `next_offset` is the first offset that it has not applied.
     pub fn applied(&mut self, next_offset: i64, random: &mut dyn Random, now: Monotonic) {
         self.run(now, random, |replica, _| {
-            let listener = &mut replica.listener;
+            let listener = &mut replica.listener_context;
             listener.next_offset = listener.next_offset.max(Some(next_offset));
             listener.pending_delivery = None;
             replica.update_listener()
@@ -51,7 +51,7 @@ impl Replica {
 
     /// Delivers committed records to the state machine, and notifies it of leader changes.
     pub(super) fn update_listener(&mut self) -> Result<(), Fatal> {
-        self.listener.is_listening = true;
+        self.listener_context.is_listening = true;
         // A leader that was just elected or has resigned reports no high watermark to others, but
         // committed records stay committed. `Deviation:` Kafka's state machine waits in that case,
         // although the records could be delivered.
@@ -65,20 +65,20 @@ impl Replica {
     }
 
     fn deliver(&mut self, high_watermark: i64) -> Result<(), Fatal> {
-        if self.listener.pending_delivery.is_some() {
+        if self.listener_context.pending_delivery.is_some() {
             return Ok(());
         }
-        let start = self.log.start_offset();
-        let next = self.listener.next_offset;
-        if next.is_none_or(|next| next < start)
+        let log_start_offset = self.log.start_offset();
+        let next_offset = self.listener_context.next_offset;
+        if next_offset.is_none_or(|next_offset| next_offset < log_start_offset)
             && let Some(snapshot) = self.log.latest_snapshot()
         {
             self.queue_delivery(ReplicaEffect::LoadSnapshot(snapshot));
             return Ok(());
         }
-        let from = next.unwrap_or(0);
-        self.listener.next_offset = Some(from);
-        if from < start {
+        let from = next_offset.unwrap_or(0);
+        self.listener_context.next_offset = Some(from);
+        if from < log_start_offset {
             return Err(Fatal::SnapshotMissing { offset: from });
         }
         if from < high_watermark {
@@ -88,7 +88,7 @@ impl Replica {
     }
 
     fn queue_delivery(&mut self, effect: ReplicaEffect) {
-        self.listener.pending_delivery = Some(effect.clone());
+        self.listener_context.pending_delivery = Some(effect.clone());
         self.push_effect(effect);
     }
 
@@ -98,17 +98,18 @@ impl Replica {
     pub(super) fn notify_leader_change(&mut self) {
         let state = self.quorum.state();
         let (leader_id, epoch) = (state.leader_id(), state.epoch());
-        let (last_leader_id, last_epoch) = self.listener.last_notified;
+        let (last_leader_id, last_epoch) = self.listener_context.last_notified;
         let is_new = epoch > last_epoch || leader_id.is_some() && last_leader_id.is_none();
         let may_notify = match state {
             EpochState::Resigned(_) => false,
-            EpochState::Leader(leader) => {
-                self.listener.next_offset.is_some_and(|next| next > leader.epoch_start_offset())
-            }
+            EpochState::Leader(leader) => self
+                .listener_context
+                .next_offset
+                .is_some_and(|next| next > leader.epoch_start_offset()),
             _ => true,
         };
-        if is_new && may_notify && self.listener.is_listening {
-            self.listener.last_notified = (leader_id, epoch);
+        if is_new && may_notify && self.listener_context.is_listening {
+            self.listener_context.last_notified = (leader_id, epoch);
             self.push_effect(ReplicaEffect::LeaderChanged { leader_id, epoch });
         }
     }

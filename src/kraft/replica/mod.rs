@@ -38,7 +38,7 @@ use leader::{DelayedFetches, RejectedFetches};
 use lifecycle::Shutdown;
 use listener::ListenerContext;
 use peers::Connections;
-use snapshots::Download;
+use snapshots::SnapshotDownload;
 use stats::Counters;
 use thiserror::Error;
 use voter_changes::LeaderOnlyState;
@@ -256,14 +256,14 @@ pub struct Replica {
     /// The end offset of the last `Flush` effect.
     flush_requested_offset: i64,
     /// The truncation or snapshot installation whose completion the host has not reported yet.
-    log_change: Option<ReplicaEffect>,
-    control: ControlLog,
+    pending_log_change: Option<ReplicaEffect>,
+    control_log: ControlLog,
     connections: Connections,
     leader_state: Option<LeaderOnlyState>,
-    download: Option<Download>,
+    snapshot_download: Option<SnapshotDownload>,
     delayed_fetches: DelayedFetches,
     rejected_fetches: Option<RejectedFetches>,
-    listener: ListenerContext,
+    listener_context: ListenerContext,
     shutdown: Option<Shutdown>,
     /// The next deadline; `None` if no timer is running.
     next_poll: Option<Monotonic>,
@@ -317,7 +317,7 @@ impl Replica {
 
     /// The latest voters of the log, committed or not.
     pub fn latest_voters(&self) -> LogVoters<'_> {
-        LogVoters::from(&self.control)
+        LogVoters::from(&self.control_log)
     }
 
     /// The log's start and end offsets, high watermark, epochs and snapshots.
@@ -327,7 +327,7 @@ impl Replica {
 
     /// The history of the voter set and of `kraft.version` in the log.
     pub const fn control_log(&self) -> &ControlLog {
-        &self.control
+        &self.control_log
     }
 
     /// The config.

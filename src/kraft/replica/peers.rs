@@ -40,25 +40,25 @@ pub(super) struct SendOutcome {
 pub(super) struct Connections {
     /// By node id. A node without an entry is idle.
     states: BTreeMap<i32, ConnectionState>,
-    bootstrap: Vec<Node>,
+    bootstrap_servers: Vec<Node>,
     retry_backoff_ms: i64,
     request_timeout_ms: i64,
-    next_id: u64,
+    next_correlation_id: u64,
 }
 
 impl Connections {
     pub(super) fn new(
-        bootstrap: Vec<Node>,
+        bootstrap_servers: Vec<Node>,
         retry_backoff_ms: u32,
         request_timeout_ms: u32,
     ) -> Self {
         Self {
             states: BTreeMap::new(),
-            bootstrap,
+            bootstrap_servers,
             retry_backoff_ms: retry_backoff_ms.into(),
             // A request that times out at once would be retried in a busy loop.
             request_timeout_ms: i64::from(request_timeout_ms).max(1),
-            next_id: 0,
+            next_correlation_id: 0,
         }
     }
 
@@ -84,8 +84,8 @@ impl Connections {
         if wait_ms > 0 {
             return SendOutcome { correlation: None, wait_ms };
         }
-        let correlation = Correlation { node: to.id, id: self.next_id };
-        self.next_id = self.next_id.wrapping_add(1);
+        let correlation = Correlation { node: to.id, id: self.next_correlation_id };
+        self.next_correlation_id = self.next_correlation_id.wrapping_add(1);
         self.states.insert(to.id, ConnectionState::InFlight { id: correlation.id, sent_at: now });
         effects.push_back(ReplicaEffect::Send { correlation, to, request });
         SendOutcome { correlation: Some(correlation), wait_ms: self.request_timeout_ms }
@@ -128,9 +128,9 @@ impl Connections {
         if self.has_any_in_flight(now) {
             return None;
         }
-        let count = u32::try_from(self.bootstrap.len()).ok().and_then(NonZeroU32::new)?;
+        let count = u32::try_from(self.bootstrap_servers.len()).ok().and_then(NonZeroU32::new)?;
         let start = usize::try_from(random.below(count)).unwrap_or_default();
-        let (before, after) = self.bootstrap.split_at_checked(start)?;
+        let (before, after) = self.bootstrap_servers.split_at_checked(start)?;
         let mut ready = after.iter().chain(before);
         ready.find(|node| !self.states.contains_key(&node.id)).cloned()
     }
@@ -146,7 +146,7 @@ impl Connections {
                 ConnectionState::BackingOff { .. } => backoff = backoff.min(remaining),
             }
         }
-        if self.bootstrap.iter().any(|node| !self.states.contains_key(&node.id)) {
+        if self.bootstrap_servers.iter().any(|node| !self.states.contains_key(&node.id)) {
             0
         } else {
             backoff
@@ -232,7 +232,7 @@ impl Replica {
         response: Response,
         context: &mut Context<'_>,
     ) -> Result<Connection, EarlyExit> {
-        let source = correlation.node;
+        let responder_id = correlation.node;
         let is_prospective = self.role() == ReplicaRole::Prospective;
         match response {
             Response::ApiVersions { .. } | Response::Broker => {
@@ -251,11 +251,11 @@ impl Replica {
             Response::Failed(error) => handle_top_level_error(error)?,
             Response::Vote(response) => {
                 let granted = self.check_body(response, context)?;
-                self.handle_vote_response(source, granted, context)?;
+                self.handle_vote_response(responder_id, granted, context)?;
             }
             Response::BeginQuorumEpoch(response) | Response::EndQuorumEpoch(response) => {
                 self.check_body(response, context)?;
-                self.on_quorum_epoch_response(source);
+                self.on_quorum_epoch_response(responder_id);
             }
             Response::Fetch(response) => {
                 let fetched = self.check_body(response, context)?;
@@ -340,12 +340,12 @@ impl Replica {
             Some(leader_id) => self.resolve_leader_endpoints(leader_id, &endpoints),
             None => endpoints,
         };
-        let local = self.quorum.epoch();
+        let local_epoch = self.quorum.epoch();
         // Back off here, whereas Kafka retries the request at once.
-        if epoch < local || error == ErrorCode::UnknownLeaderEpoch {
+        if epoch < local_epoch || error == ErrorCode::UnknownLeaderEpoch {
             return Err(EarlyExit::Handled(Connection::BackOff));
         }
-        if epoch > local
+        if epoch > local_epoch
             || matches!(error, ErrorCode::FencedLeaderEpoch | ErrorCode::NotLeaderOrFollower)
         {
             // `Deviation:` Kafka terminates here. One faulty peer must not stop a replica.
@@ -403,7 +403,7 @@ impl Replica {
 
     /// Returns a voter's address for the default listener, from the latest voter set.
     pub(super) fn voter_node(&self, id: i32) -> Option<Node> {
-        let endpoint = self.control.voters().endpoint(id, &self.config.listener)?;
+        let endpoint = self.control_log.voters().endpoint(id, &self.config.listener)?;
         Some(Node::at(id, endpoint))
     }
 

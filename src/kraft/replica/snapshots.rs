@@ -17,7 +17,7 @@ use bytes::Bytes;
 
 /// A snapshot that is being downloaded from the leader.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Download {
+pub(super) struct SnapshotDownload {
     pub(super) snapshot: OffsetAndEpoch,
     /// The number of bytes received so far.
     pub(super) position: i64,
@@ -71,12 +71,12 @@ impl Replica {
         let size = size.filter(|_| is_known).ok_or(ErrorCode::SnapshotNotFound)?;
         let position =
             u64::try_from(request.position).map_err(|_| ErrorCode::PositionOutOfRange)?;
-        let rest = size
+        let remaining_bytes = size
             .checked_sub(position)
-            .filter(|rest| *rest > 0)
+            .filter(|remaining_bytes| *remaining_bytes > 0)
             .ok_or(ErrorCode::PositionOutOfRange)?;
         let max_length = u64::try_from(request.max_bytes).unwrap_or(0);
-        let length = usize::try_from(rest.min(max_length)).unwrap_or(usize::MAX);
+        let length = usize::try_from(remaining_bytes.min(max_length)).unwrap_or(usize::MAX);
         if let Some(leader) = self.leader_mut() {
             leader.heard_from(request.replica, now).map_err(|_| ErrorCode::InvalidRequest)?;
         }
@@ -87,13 +87,13 @@ impl Replica {
     pub(super) fn open_download(&mut self, snapshot: OffsetAndEpoch) {
         self.drop_download();
         if !self.log.snapshots().contains(&snapshot) {
-            self.download = Some(Download { snapshot, position: 0 });
+            self.snapshot_download = Some(SnapshotDownload { snapshot, position: 0 });
             self.push_effect(ReplicaEffect::OpenSnapshot(snapshot));
         }
     }
 
     pub(super) fn drop_download(&mut self) {
-        if self.download.take().is_some() {
+        if self.snapshot_download.take().is_some() {
             self.push_effect(ReplicaEffect::DropSnapshot);
         }
     }
@@ -132,7 +132,7 @@ impl Replica {
         bytes: Bytes,
     ) -> bool {
         let length = i64::try_from(bytes.len()).unwrap_or(i64::MAX);
-        let Some(download) = &mut self.download else { return false };
+        let Some(download) = &mut self.snapshot_download else { return false };
         let is_next = download.snapshot == snapshot && download.position == position;
         let Some(end) =
             position.checked_add(length).filter(|end| is_next && *end <= size && length > 0)
@@ -142,7 +142,7 @@ impl Replica {
         download.position = end;
         self.push_effect(ReplicaEffect::WriteSnapshot(bytes));
         if end == size {
-            self.download = None;
+            self.snapshot_download = None;
             self.start_log_change(ReplicaEffect::InstallSnapshot(snapshot));
         }
         true
@@ -166,12 +166,12 @@ impl Replica {
             }
             let end_offset = replica.log.end_offset();
             replica.flushed_offset = end_offset;
-            let voters = replica.control.voters().clone();
-            if replica.control.load_snapshot(end_offset, control_records).is_err() {
+            let previous_voters = replica.control_log.voters().clone();
+            if replica.control_log.load_snapshot(end_offset, control_records).is_err() {
                 return Err(Fatal::SnapshotMissing { offset: end_offset });
             }
             tracing::info!(end_offset, epoch = snapshot.epoch, "log replaced by a snapshot");
-            replica.report_voters(&voters);
+            replica.report_voters(&previous_voters);
             replica.finish_log_change(context);
             replica.commit_as_follower(end_offset)
         });
@@ -193,7 +193,7 @@ impl Replica {
         let is_allowed = self.may_make_snapshot(snapshot);
         if is_allowed {
             self.log.add_snapshot(snapshot);
-            self.control.on_snapshot(snapshot.offset);
+            self.control_log.on_snapshot(snapshot.offset);
         }
         is_allowed
     }

@@ -56,7 +56,7 @@ impl Replica {
             leader_id: self.leader_id(),
             high_watermark: self.log.committed_offset(),
             log_end_offset: self.log.end_offset(),
-            voters: self.control.voters().len() as u64,
+            voters: self.control_log.voters().len() as u64,
             observers: observers as u64,
             delayed_fetches: self.delayed_fetches.len() as u64,
             elections: self.counters.elections,
@@ -91,10 +91,10 @@ impl Replica {
     }
 
     /// Logs the latest voters, if an append, a truncation or a snapshot has changed them.
-    pub(super) fn report_voters(&self, before: &VoterSet) {
-        let voters = self.control.voters();
-        if voters != before {
-            info!(offset = self.control.voters_offset(), %voters, "voters changed");
+    pub(super) fn report_voters(&self, previous_voters: &VoterSet) {
+        let voters = self.control_log.voters();
+        if voters != previous_voters {
+            info!(offset = self.control_log.voters_offset(), %voters, "voters changed");
         }
     }
 }

@@ -25,15 +25,15 @@ use alloc::vec::Vec;
 #[derive(Clone, Debug)]
 pub(super) struct LeaderOnlyState {
     pub(super) accumulator: Accumulator,
-    changes: ChangeHandler,
+    change_handler: ChangeHandler,
     /// The `ApiVersions` request to the voter of the change in progress.
     probe: Option<Correlation>,
 }
 
 impl LeaderOnlyState {
     pub(super) fn new(accumulator: Accumulator, config: &ReplicaConfig) -> Self {
-        let changes = ChangeHandler::new(config.request_timeout_ms, u64::MAX);
-        Self { accumulator, changes, probe: None }
+        let change_handler = ChangeHandler::new(config.request_timeout_ms, u64::MAX);
+        Self { accumulator, change_handler, probe: None }
     }
 }
 
@@ -94,8 +94,8 @@ impl Replica {
             match admit_add(request, &replica.receiver()) {
                 Ok(endpoint) => {
                     let endpoint = endpoint.clone();
-                    replica.start_change(now, |changes, view, sink| {
-                        changes.add(id, request, endpoint, view, sink);
+                    replica.start_change(now, |change_handler, view, sink| {
+                        change_handler.add(id, request, endpoint, view, sink);
                     });
                 }
                 Err(error) => replica.reject_change(id, error, None),
@@ -115,8 +115,8 @@ impl Replica {
     ) {
         self.run(now, random, |replica, _| {
             match admit_remove(request, &replica.receiver()) {
-                Ok(()) => replica.start_change(now, |changes, view, sink| {
-                    changes.remove(id, &request.voter, view, sink);
+                Ok(()) => replica.start_change(now, |change_handler, view, sink| {
+                    change_handler.remove(id, &request.voter, view, sink);
                 }),
                 Err(error) => replica.reject_change(id, error, None),
             }
@@ -135,10 +135,17 @@ impl Replica {
     ) {
         self.run(now, random, |replica, _| {
             match admit_update(request, &replica.receiver()) {
-                Ok(supported) => {
+                Ok(supported_versions) => {
                     let listener = replica.config.listener.clone();
-                    replica.start_change(now, |changes, view, sink| {
-                        changes.update(id, request, supported, &listener, view, sink);
+                    replica.start_change(now, |change_handler, view, sink| {
+                        change_handler.update(
+                            id,
+                            request,
+                            supported_versions,
+                            &listener,
+                            view,
+                            sink,
+                        );
                     });
                 }
                 Err(error) => {
@@ -175,31 +182,36 @@ impl Replica {
     fn start_change(
         &mut self,
         now: Monotonic,
-        handler: impl FnOnce(&mut ChangeHandler, LeaderView<'_>, &mut ReplicaSink<'_>),
+        action: impl FnOnce(&mut ChangeHandler, LeaderView<'_>, &mut ReplicaSink<'_>),
     ) {
-        self.with_change_handler(now, |changes, leader, log, sink| {
-            handler(changes, LeaderView { leader, log, now }, sink);
+        self.with_change_handler(now, |change_handler, leader, log, sink| {
+            action(change_handler, LeaderView { leader, log, now }, sink);
         });
         self.next_poll = Some(now);
     }
 
-    /// Calls `handler` with the `ChangeHandler`, if this replica is the leader.
+    /// Calls `action` with the `ChangeHandler`, if this replica is the leader.
     fn with_change_handler<T>(
         &mut self,
         now: Monotonic,
-        handler: impl FnOnce(&mut ChangeHandler, &mut Leader, LogVoters<'_>, &mut ReplicaSink<'_>) -> T,
+        action: impl FnOnce(&mut ChangeHandler, &mut Leader, LogVoters<'_>, &mut ReplicaSink<'_>) -> T,
     ) -> Option<T> {
         let Self {
-            leader_state: Some(leader_state), quorum, control, effects, connections, ..
+            leader_state: Some(leader_state),
+            quorum,
+            control_log,
+            effects,
+            connections,
+            ..
         } = self
         else {
             return None;
         };
         let EpochState::Leader(leader) = quorum.state_mut() else { return None };
-        let LeaderOnlyState { accumulator, changes, probe } = leader_state;
+        let LeaderOnlyState { accumulator, change_handler, probe } = leader_state;
         let has_failed = false;
         let mut sink = ReplicaSink { effects, connections, accumulator, probe, now, has_failed };
-        let result = handler(changes, leader, LogVoters::from(&*control), &mut sink);
+        let result = action(change_handler, leader, LogVoters::from(&*control_log), &mut sink);
         if sink.has_failed {
             leader.request_resignation();
         }
@@ -209,9 +221,9 @@ impl Replica {
     /// Expires a voter change that has timed out. Returns the milliseconds until the change in
     /// progress times out.
     pub(super) fn poll_voter_changes(&mut self, now: Monotonic) -> i64 {
-        let deadline = self.with_change_handler(now, |changes, leader, _, sink| {
-            changes.expire(leader, now, sink);
-            changes.deadline()
+        let deadline = self.with_change_handler(now, |change_handler, leader, _, sink| {
+            change_handler.expire(leader, now, sink);
+            change_handler.deadline()
         });
         deadline.flatten().map_or(i64::MAX, |deadline| deadline.millis_since(now))
     }
@@ -219,8 +231,8 @@ impl Replica {
     /// Notifies the `ChangeHandler` of a new high watermark. A leader that is no longer a voter
     /// must resign.
     pub(super) fn update_voter_changes_on_commit(&mut self, now: Monotonic) {
-        let resigns = self.with_change_handler(now, |changes, leader, log, sink| {
-            changes.on_high_watermark(leader, log, sink);
+        let resigns = self.with_change_handler(now, |change_handler, leader, log, sink| {
+            change_handler.on_high_watermark(leader, log, sink);
             leader.is_resignation_requested()
         });
         if resigns == Some(true) {
@@ -252,12 +264,12 @@ impl Replica {
             }
             _ => None,
         };
-        let connection = self.with_change_handler(now, |changes, leader, log, sink| {
+        let connection = self.with_change_handler(now, |change_handler, leader, log, sink| {
             *sink.probe = None;
             if let Some(outcome) = outcome {
-                return changes.handle_probe_outcome(outcome, leader, log, now, sink);
+                return change_handler.handle_probe_outcome(outcome, leader, log, now, sink);
             }
-            changes.reject_broker(leader, now, sink);
+            change_handler.handle_probed_broker(leader, now, sink);
             Connection::Free
         });
         connection.unwrap_or(Connection::Free)
@@ -265,19 +277,21 @@ impl Replica {
 
     /// Fails the voter change in progress, because the leader shuts down.
     pub(super) fn abort_voter_change(&mut self, now: Monotonic) {
-        self.with_change_handler(now, |changes, leader, _, sink| changes.close(leader, sink));
+        self.with_change_handler(now, |change_handler, leader, _, sink| {
+            change_handler.close(leader, sink)
+        });
     }
 
     /// Drops the leader-only state, and fails the request of a change in progress.
     pub(super) fn end_leadership(&mut self, leader: &Leader, now: Monotonic) {
-        if let Some(LeaderOnlyState { mut accumulator, mut changes, mut probe }) =
+        if let Some(LeaderOnlyState { mut accumulator, mut change_handler, mut probe }) =
             self.leader_state.take()
         {
             let (effects, connections) = (&mut self.effects, &mut self.connections);
             let (accumulator, probe, has_failed) = (&mut accumulator, &mut probe, false);
             let mut sink =
                 ReplicaSink { effects, connections, accumulator, probe, now, has_failed };
-            changes.close(leader, &mut sink);
+            change_handler.close(leader, &mut sink);
         }
     }
 
@@ -288,7 +302,7 @@ impl Replica {
             EpochState::Leader(leader) => leader.requested_version(),
             _ => None,
         };
-        requested.unwrap_or_else(|| self.control.kraft_version())
+        requested.unwrap_or_else(|| self.control_log.kraft_version())
     }
 
     /// Upgrades `kraft.version`; `epoch` is the caller's leader epoch. Returns whether an upgrade
@@ -315,8 +329,8 @@ impl Replica {
         if self.fatal.is_some() {
             return Err(UpgradeError::NotLeader);
         }
-        let upgraded = self.with_change_handler(now, |changes, leader, log, sink| {
-            changes.upgrade(epoch, level, mode, leader, log, sink)
+        let upgraded = self.with_change_handler(now, |change_handler, leader, log, sink| {
+            change_handler.upgrade(epoch, level, mode, leader, log, sink)
         });
         let is_upgrade = upgraded.unwrap_or(Err(UpgradeError::NotLeader))?;
         self.next_poll = Some(now);

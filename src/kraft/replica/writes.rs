@@ -77,8 +77,8 @@ pub(super) struct Accumulator {
     max_batch_bytes: usize,
     max_batches: usize,
     next_offset: i64,
-    open: Option<OpenBatch>,
-    completed: VecDeque<LogBatch>,
+    open_batch: Option<OpenBatch>,
+    completed_batches: VecDeque<LogBatch>,
     linger_timer: Option<Timer>,
     /// The first offset that is prepared but not scheduled. Batches that reach this offset are not
     /// drained.
@@ -93,8 +93,8 @@ impl Accumulator {
             max_batch_bytes: config.max_batch_bytes,
             max_batches: config.max_batches,
             next_offset,
-            open: None,
-            completed: VecDeque::new(),
+            open_batch: None,
+            completed_batches: VecDeque::new(),
             linger_timer: None,
             drain_offset: None,
         }
@@ -117,20 +117,19 @@ impl Accumulator {
         if records.is_empty() {
             return Err(ReplicaAppendError::Empty);
         }
-        let waiting = self.completed.len();
+        let waiting = self.completed_batches.len();
         if waiting >= self.max_batches {
             return Err(ReplicaAppendError::TooManyBatches { waiting });
         }
         let next_offset = self.offset_after(records.len())?;
 
-        let first = self.open.as_ref().map_or(0, |open| open.records.len());
-        let bytes = encoded_size(first, &records);
-        let fits = self
-            .open
-            .as_ref()
-            .is_none_or(|open| open.bytes.saturating_add(bytes) <= self.max_batch_bytes);
+        let first_index = self.open_batch.as_ref().map_or(0, |open_batch| open_batch.records.len());
+        let bytes = encoded_size(first_index, &records);
+        let fits = self.open_batch.as_ref().is_none_or(|open_batch| {
+            open_batch.bytes.saturating_add(bytes) <= self.max_batch_bytes
+        });
         let new_batch_bytes = BATCH_HEADER_SIZE.saturating_add(encoded_size(0, &records));
-        if new_batch_bytes > self.max_batch_bytes && (!fits || self.open.is_none()) {
+        if new_batch_bytes > self.max_batch_bytes && (!fits || self.open_batch.is_none()) {
             return Err(ReplicaAppendError::TooLarge {
                 bytes: new_batch_bytes,
                 limit: self.max_batch_bytes,
@@ -141,13 +140,13 @@ impl Accumulator {
         }
 
         self.drain_offset.get_or_insert(self.next_offset);
-        match &mut self.open {
-            Some(open) => {
-                open.records.extend(records);
-                open.bytes = open.bytes.saturating_add(bytes);
+        match &mut self.open_batch {
+            Some(open_batch) => {
+                open_batch.records.extend(records);
+                open_batch.bytes = open_batch.bytes.saturating_add(bytes);
             }
             None => {
-                self.open = Some(OpenBatch {
+                self.open_batch = Some(OpenBatch {
                     base_offset: self.next_offset,
                     records,
                     bytes: new_batch_bytes,
@@ -177,7 +176,7 @@ impl Accumulator {
         self.complete_batch();
         let base_offset = core::mem::replace(&mut self.next_offset, next_offset);
         let last_offset = next_offset.saturating_sub(1);
-        self.completed.push_back(LogBatch {
+        self.completed_batches.push_back(LogBatch {
             base_offset,
             last_offset,
             epoch: self.epoch,
@@ -195,8 +194,8 @@ impl Accumulator {
     /// Closes the open batch and queues it for writing.
     fn complete_batch(&mut self) {
         self.linger_timer = None;
-        if let Some(OpenBatch { base_offset, records, .. }) = self.open.take() {
-            self.completed.push_back(LogBatch {
+        if let Some(OpenBatch { base_offset, records, .. }) = self.open_batch.take() {
+            self.completed_batches.push_back(LogBatch {
                 base_offset,
                 last_offset: self.next_offset.saturating_sub(1),
                 epoch: self.epoch,
@@ -212,7 +211,7 @@ impl Accumulator {
     /// Milliseconds until [`drain`](Self::drain) is due; [`i64::MAX`] if no batch is writable and
     /// the linger timer is not running.
     fn drain_in_ms(&self, now: Monotonic) -> i64 {
-        if self.completed.front().is_some_and(|batch| self.is_writable(batch)) {
+        if self.completed_batches.front().is_some_and(|batch| self.is_writable(batch)) {
             return 0;
         }
         self.linger_timer.map_or(i64::MAX, |timer| timer.remaining_ms(now))
@@ -221,8 +220,11 @@ impl Accumulator {
     /// Removes and returns the batches that may be written now, in order.
     fn drain(&mut self) -> Vec<LogBatch> {
         self.complete_batch();
-        let first_unscheduled = self.completed.iter().position(|batch| !self.is_writable(batch));
-        self.completed.drain(..first_unscheduled.unwrap_or(self.completed.len())).collect()
+        let first_unscheduled =
+            self.completed_batches.iter().position(|batch| !self.is_writable(batch));
+        self.completed_batches
+            .drain(..first_unscheduled.unwrap_or(self.completed_batches.len()))
+            .collect()
     }
 }
 
@@ -283,12 +285,12 @@ impl Replica {
             self.push_effect(ReplicaEffect::Append(batch));
         }
         let end_offset = self.log.end_offset();
-        let voters = self.control.voters().clone();
-        let moved = self
+        let voters = self.control_log.voters().clone();
+        let new_high_watermark = self
             .leader_mut()
             .and_then(|leader| leader.appended(end_offset, &voters).ok().flatten());
         self.flush();
-        if let Some(high_watermark) = moved {
+        if let Some(high_watermark) = new_high_watermark {
             self.commit_as_leader(high_watermark, context)?;
         }
         if has_grown {
@@ -304,14 +306,14 @@ impl Replica {
             BatchContent::Control(records)
             | BatchContent::Encoded { control: Some(records), .. } => {
                 let count = batch.last_offset.saturating_sub(batch.base_offset).saturating_add(1);
-                let voters = self.control.voters().clone();
+                let previous_voters = self.control_log.voters().clone();
                 let recorded = i64::try_from(records.len()) == Ok(count)
-                    && self.control.on_control_batch(batch.base_offset, records).is_ok();
-                self.report_voters(&voters);
+                    && self.control_log.on_control_batch(batch.base_offset, records).is_ok();
+                self.report_voters(&previous_voters);
                 recorded
             }
             BatchContent::Records(_) | BatchContent::Encoded { control: None, .. } => {
-                self.control.on_data(batch.base_offset, batch.last_offset).is_ok()
+                self.control_log.on_data(batch.base_offset, batch.last_offset).is_ok()
             }
         };
         if recorded {
@@ -350,7 +352,7 @@ impl Replica {
     /// Queues a `Truncate` or `InstallSnapshot` effect. Until the host reports its completion, the
     /// log end offset and the voters are unknown.
     pub(super) fn start_log_change(&mut self, effect: ReplicaEffect) {
-        self.log_change = Some(effect.clone());
+        self.pending_log_change = Some(effect.clone());
         self.push_effect(effect);
     }
 
@@ -358,15 +360,16 @@ impl Replica {
     /// offset.
     pub fn truncated(&mut self, end_offset: i64, random: &mut dyn Random, now: Monotonic) {
         self.run(now, random, |replica, context| {
-            let (from, voters) = (replica.log.end_offset(), replica.control.voters().clone());
+            let (old_end_offset, previous_voters) =
+                (replica.log.end_offset(), replica.control_log.voters().clone());
             if let Err(below) = replica.log.truncate_to(end_offset) {
                 let (offset, high_watermark) = (below.offset, below.high_watermark);
                 return Err(Fatal::Diverged { offset, high_watermark });
             }
             // Truncation may revert the voter set, and so change whether this replica is a voter.
-            replica.control.truncate_to(end_offset);
-            replica.report_truncation(from);
-            replica.report_voters(&voters);
+            replica.control_log.truncate_to(end_offset);
+            replica.report_truncation(old_end_offset);
+            replica.report_voters(&previous_voters);
             replica.flushed_offset = replica.flushed_offset.min(end_offset);
             // An observer need not have flushed, but a voter may not fetch until it has.
             replica.flush_fetched_records();
@@ -377,16 +380,16 @@ impl Replica {
 
     /// Resumes polling after a truncation or a snapshot installation has completed.
     pub(super) fn finish_log_change(&mut self, context: &mut Context<'_>) {
-        self.log_change = None;
+        self.pending_log_change = None;
         self.next_poll = Some(context.now);
-        let latest = LogVoters::from(&self.control);
-        self.quorum.on_log_change(latest, &mut context.random, context.now);
+        let latest_voters = LogVoters::from(&self.control_log);
+        self.quorum.on_log_change(latest_voters, &mut context.random, context.now);
     }
 }
 
-/// The encoded size of `records` in a batch that already holds `first` records.
-fn encoded_size(first: usize, records: &[Bytes]) -> usize {
-    let sizes = (first..).zip(records).map(|(index, value)| {
+/// The encoded size of `records` in a batch that already holds `first_index` records.
+fn encoded_size(first_index: usize, records: &[Bytes]) -> usize {
+    let sizes = (first_index..).zip(records).map(|(index, value)| {
         let length = value.len();
         let body = RECORD_OVERHEAD
             .saturating_add(varint_size(index))

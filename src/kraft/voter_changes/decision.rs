@@ -51,9 +51,9 @@ pub fn admit_add<'a>(
     request: &'a AddVoter<'_>,
     receiver: &Receiver<'_>,
 ) -> Result<&'a Endpoint, ChangeError> {
-    check_cluster(request.cluster_id, receiver)?;
+    check_cluster_id(request.cluster_id, receiver)?;
     check_is_leader(receiver)?;
-    check_key(request.voter)?;
+    check_voter_key(request.voter)?;
     check_endpoints(&request.endpoints)?;
     let listener = receiver.default_listener;
     let endpoint = request.endpoints.get(listener);
@@ -65,9 +65,9 @@ pub fn admit_add<'a>(
 /// # Errors
 /// The same errors as [`admit_add`], except for `EndpointTooLong` and `NoDefaultListener`.
 pub fn admit_remove(request: &RemoveVoter<'_>, receiver: &Receiver<'_>) -> Result<(), ChangeError> {
-    check_cluster(request.cluster_id, receiver)?;
+    check_cluster_id(request.cluster_id, receiver)?;
     check_is_leader(receiver)?;
-    check_key(request.voter)
+    check_voter_key(request.voter)
 }
 
 /// Checks whether an `UpdateRaftVoter` is for this replica and is valid. Returns the levels that
@@ -85,16 +85,16 @@ pub fn admit_update(
     request: &UpdateVoter<'_>,
     receiver: &Receiver<'_>,
 ) -> Result<SupportedVersions, ChangeError> {
-    check_cluster(request.cluster_id, receiver)?;
+    check_cluster_id(request.cluster_id, receiver)?;
     check_epoch(request.leader_epoch, receiver.epoch)?;
     check_is_leader(receiver)?;
-    check_key(request.voter)?;
+    check_voter_key(request.voter)?;
     check_endpoints(&request.endpoints)?;
     let (min, max) = (request.min_version, request.max_version);
     SupportedVersions::new(min, max).map_err(|_| ChangeError::InvalidVersions { min, max })
 }
 
-fn check_cluster(cluster_id: Option<&str>, receiver: &Receiver<'_>) -> Result<(), ChangeError> {
+fn check_cluster_id(cluster_id: Option<&str>, receiver: &Receiver<'_>) -> Result<(), ChangeError> {
     match cluster_id {
         Some(cluster_id) if cluster_id != receiver.cluster_id => {
             Err(ChangeError::InconsistentClusterId {
@@ -136,7 +136,7 @@ fn check_endpoints(endpoints: &Endpoints) -> Result<(), ChangeError> {
     too_long.map_or(Ok(()), |bytes| Err(ChangeError::EndpointTooLong { bytes }))
 }
 
-const fn check_key(voter: ReplicaKey) -> Result<(), ChangeError> {
+const fn check_voter_key(voter: ReplicaKey) -> Result<(), ChangeError> {
     if voter.id < 0 || voter.directory_id.is_none() {
         return Err(ChangeError::InvalidVoter { voter });
     }
@@ -211,8 +211,8 @@ impl<'a> LogVoters<'a> {
 /// - [`ChangeError::Voters`]: a voter already has this id, with any directory id.
 pub fn check_add(situation: &Situation<'_>, voter: ReplicaKey) -> Result<(), ChangeError> {
     situation.check_changeable()?;
-    if let Some(known) = situation.log.voters.get(voter.id) {
-        return Err(VoterChangeError::Duplicate { key: voter, voter: known.key }.into());
+    if let Some(existing_voter) = situation.log.voters.get(voter.id) {
+        return Err(VoterChangeError::Duplicate { key: voter, voter: existing_voter.key }.into());
     }
     Ok(())
 }

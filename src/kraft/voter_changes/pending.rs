@@ -67,11 +67,11 @@ struct ActiveChange {
     /// The listener for the leader's endpoint in the response. Only for `UpdateRaftVoter`.
     listener: Option<ListenerName>,
     timer: Timer,
-    stage: Stage,
+    stage: ChangeStage,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-enum Stage {
+enum ChangeStage {
     /// The voter is probed with `ApiVersions` for its levels of `kraft.version`.
     Probing(ProbedChange),
     /// The record is queued for the log, or is in it and not committed.
@@ -95,7 +95,7 @@ enum ProbedChange {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum LastVotersRecord {
     /// This leader has written no voters record, or its last one is committed.
-    Nothing,
+    NonePending,
     /// The record is queued, and its offset is not known yet.
     Queued,
     /// The record has this offset, and is not committed yet.
@@ -115,7 +115,7 @@ impl ActiveChange {
     /// Whether an addition or a removal may preempt this change. That is allowed if the change has
     /// written nothing yet and was requested by the affected replica itself, which will retry.
     const fn is_preemptible(&self) -> bool {
-        let Stage::Probing(probed) = &self.stage else { return false };
+        let ChangeStage::Probing(probed) = &self.stage else { return false };
         matches!(
             probed,
             ProbedChange::Update(_) | ProbedChange::Add { acknowledge: Acknowledge::Appended, .. }
@@ -127,7 +127,7 @@ impl ChangeHandler {
     /// Creates the state for a new epoch, with no change in progress. `lag_max` is the maximum lag
     /// of a new voter, in records.
     pub(in crate::kraft) const fn new(timeout_ms: u32, lag_max: u64) -> Self {
-        let last_voters_record = LastVotersRecord::Nothing;
+        let last_voters_record = LastVotersRecord::NonePending;
         Self { timeout_ms, lag_max, pending: None, first_blocked_at: None, last_voters_record }
     }
 
@@ -148,7 +148,7 @@ impl ChangeHandler {
         sink: &mut impl EffectSink,
     ) {
         if self.pending.as_ref().is_some_and(|pending| pending.timer.remaining_ms(now) == 0) {
-            self.finish(Err(ChangeError::TimedOut), leader, sink);
+            self.finish_change(Err(ChangeError::TimedOut), leader, sink);
         }
     }
 
@@ -187,8 +187,8 @@ impl ChangeHandler {
             Ok(voters) => {
                 self.preempt(view.leader, sink);
                 let acknowledge = Acknowledge::Committed;
-                self.begin(request, None, Stage::Writing(acknowledge), view.now);
-                self.write(voters, acknowledge, view.leader, sink);
+                self.begin_change(request, None, ChangeStage::Writing(acknowledge), view.now);
+                self.write_voters(voters, acknowledge, view.leader, sink);
             }
             Err(error) => self.reject(request, error, view.now, sink),
         }
@@ -240,7 +240,7 @@ impl ChangeHandler {
         let id = probed.voter_id();
         let (resumed, connection) = match outcome {
             ProbeOutcome::Supports(supported) => {
-                let resumed = self.resume(probed, supported, leader, log, now, sink);
+                let resumed = self.resume_after_probe(probed, supported, leader, log, now, sink);
                 (resumed, Connection::Free)
             }
             ProbeOutcome::NotSent => (Err(ChangeError::Unreachable { id }), Connection::Free),
@@ -249,20 +249,20 @@ impl ChangeHandler {
             }
         };
         if let Err(error) = resumed {
-            self.finish(Err(error), leader, sink);
+            self.finish_change(Err(error), leader, sink);
         }
         connection
     }
 
     /// Fails the change in progress, because the probed node is a broker.
-    pub(in crate::kraft) fn reject_broker(
+    pub(in crate::kraft) fn handle_probed_broker(
         &mut self,
         leader: &Leader,
         now: Monotonic,
         sink: &mut impl EffectSink,
     ) {
         if let Some(probed) = self.pending_probe(leader, now, sink) {
-            self.finish(Err(ChangeError::IsBroker { id: probed.voter_id() }), leader, sink);
+            self.finish_change(Err(ChangeError::IsBroker { id: probed.voter_id() }), leader, sink);
         }
     }
 
@@ -275,14 +275,14 @@ impl ChangeHandler {
     ) -> Option<ProbedChange> {
         self.expire(leader, now, sink);
         match &self.pending.as_ref()?.stage {
-            Stage::Probing(probed) => Some(probed.clone()),
-            Stage::Writing(_) => None,
+            ChangeStage::Probing(probed) => Some(probed.clone()),
+            ChangeStage::Writing(_) => None,
         }
     }
 
     /// Continues a change after a successful probe: writes the new voter set or, for an update at
     /// level 0 of `kraft.version`, updates the volatile voters and completes the change.
-    fn resume(
+    fn resume_after_probe(
         &mut self,
         probed: ProbedChange,
         supported: Option<SupportedVersions>,
@@ -293,9 +293,9 @@ impl ChangeHandler {
     ) -> Result<(), ChangeError> {
         let voter = match probed {
             ProbedChange::Add { voter, endpoints, acknowledge } => {
-                let progress = self.progress(&voter, leader, now);
+                let progress = self.catch_up_progress(&voter, leader, now);
                 let voters = decide_add(log, voter, endpoints, supported, progress)?;
-                self.write(voters, acknowledge, leader, sink);
+                self.write_voters(voters, acknowledge, leader, sink);
                 return Ok(());
             }
             ProbedChange::Update(voter) => voter,
@@ -306,11 +306,11 @@ impl ChangeHandler {
             // Acknowledge on append: the voter does not fetch while it waits for the response, and
             // the commit may need its fetch.
             UpdatedVoters::Write(voters) => {
-                self.write(voters, Acknowledge::Appended, leader, sink);
+                self.write_voters(voters, Acknowledge::Appended, leader, sink);
             }
             UpdatedVoters::Keep { expected, voters } => {
                 leader.replace_volatile_voters(&expected, voters);
-                self.finish(Ok(()), leader, sink);
+                self.finish_change(Ok(()), leader, sink);
             }
         }
         // Cannot fail: an update with the leader's own id is rejected on arrival.
@@ -319,9 +319,9 @@ impl ChangeHandler {
     }
 
     /// Whether a new voter has caught up with the leader.
-    fn progress(&self, voter: &ReplicaKey, leader: &Leader, now: Monotonic) -> Progress {
-        let end = |replica| leader.replica(replica).and_then(ReplicaState::end_offset);
-        let lag = match (end(voter), leader.end_offset()) {
+    fn catch_up_progress(&self, voter: &ReplicaKey, leader: &Leader, now: Monotonic) -> Progress {
+        let end_offset_of = |replica| leader.replica(replica).and_then(ReplicaState::end_offset);
+        let lag = match (end_offset_of(voter), leader.end_offset()) {
             (Some(end), Some(leader_end)) => leader_end.saturating_sub(end),
             _ => 0,
         };
@@ -371,7 +371,7 @@ impl ChangeHandler {
     ) {
         self.last_voters_record = LastVotersRecord::At(offset);
         let stage = self.pending.as_ref().map(|pending| &pending.stage);
-        if stage == Some(&Stage::Writing(Acknowledge::Appended)) {
+        if stage == Some(&ChangeStage::Writing(Acknowledge::Appended)) {
             self.respond_pending(Ok(()), leader, sink);
         }
     }
@@ -389,10 +389,11 @@ impl ChangeHandler {
         let Some(high_watermark) = leader.high_watermark() else { return };
         if matches!(self.last_voters_record, LastVotersRecord::At(offset) if offset < high_watermark)
         {
-            self.last_voters_record = LastVotersRecord::Nothing;
-            let is_writing = |pending: &ActiveChange| matches!(pending.stage, Stage::Writing(_));
+            self.last_voters_record = LastVotersRecord::NonePending;
+            let is_writing =
+                |pending: &ActiveChange| matches!(pending.stage, ChangeStage::Writing(_));
             if self.pending.as_ref().is_some_and(is_writing) {
-                self.finish(Ok(()), leader, sink);
+                self.finish_change(Ok(()), leader, sink);
             }
         }
         let is_committed = log.offset.is_some_and(|offset| offset < high_watermark);
@@ -403,7 +404,7 @@ impl ChangeHandler {
 
     /// Fails the change in progress, because the leader resigns.
     pub(in crate::kraft) fn close(&mut self, leader: &Leader, sink: &mut impl EffectSink) {
-        self.finish(Err(ChangeError::LeadershipLost), leader, sink);
+        self.finish_change(Err(ChangeError::LeadershipLost), leader, sink);
     }
 
     /// Whether the change in progress blocks an addition or a removal. A preemptible change does
@@ -435,14 +436,14 @@ impl ChangeHandler {
     /// Fails the change in progress, if any, in favour of an accepted addition or removal.
     fn preempt(&mut self, leader: &Leader, sink: &mut impl EffectSink) {
         self.first_blocked_at = None;
-        self.finish(Err(ChangeError::ChangePending), leader, sink);
+        self.finish_change(Err(ChangeError::ChangePending), leader, sink);
     }
 
     /// Builds the inputs of a decision, as if this leader's last voters record were in the log.
     fn situation<'a>(&self, pending: PendingChange, view: LeaderView<'a>) -> Situation<'a> {
         let LeaderView { leader, log, .. } = view;
         let (pending, offset) = match self.last_voters_record {
-            LastVotersRecord::Nothing => (pending, log.offset),
+            LastVotersRecord::NonePending => (pending, log.offset),
             LastVotersRecord::Queued => (PendingChange::Yes, log.offset),
             LastVotersRecord::At(offset) => (pending, log.offset.max(Some(offset))),
         };
@@ -461,17 +462,17 @@ impl ChangeHandler {
         sink: &mut impl EffectSink,
     ) {
         let id = probed.voter_id();
-        self.begin(request, listener, Stage::Probing(probed), view.now);
+        self.begin_change(request, listener, ChangeStage::Probing(probed), view.now);
         if !sink.probe(id, endpoint) {
-            self.finish(Err(ChangeError::Unreachable { id }), view.leader, sink);
+            self.finish_change(Err(ChangeError::Unreachable { id }), view.leader, sink);
         }
     }
 
-    fn begin(
+    fn begin_change(
         &mut self,
         request: RequestId,
         listener: Option<ListenerName>,
-        stage: Stage,
+        stage: ChangeStage,
         now: Monotonic,
     ) {
         let timer = Timer::new(self.timeout_ms.into(), now);
@@ -479,7 +480,7 @@ impl ChangeHandler {
     }
 
     /// Writes the voters of the change in progress.
-    fn write(
+    fn write_voters(
         &mut self,
         voters: VoterSet,
         acknowledge: Acknowledge,
@@ -487,7 +488,7 @@ impl ChangeHandler {
         sink: &mut impl EffectSink,
     ) {
         if let Some(pending) = &mut self.pending {
-            pending.stage = Stage::Writing(acknowledge);
+            pending.stage = ChangeStage::Writing(acknowledge);
         }
         self.append(None, Some(voters), leader, sink);
     }
@@ -511,7 +512,7 @@ impl ChangeHandler {
     }
 
     /// Ends the change in progress with this result.
-    fn finish(
+    fn finish_change(
         &mut self,
         result: Result<(), ChangeError>,
         leader: &Leader,

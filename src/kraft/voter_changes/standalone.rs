@@ -142,8 +142,8 @@ pub enum Connection {
 struct EffectQueue {
     effects: VecDeque<ChangeEffect>,
     next_id: u64,
-    probe: Option<ProbeId>,
-    append: Option<AppendId>,
+    pending_probe: Option<ProbeId>,
+    pending_append: Option<AppendId>,
     /// The counters of [`VoterChanges::stats`]. `is_pending` is not maintained here.
     counters: ChangeStats,
 }
@@ -153,8 +153,8 @@ impl EffectQueue {
         Self {
             effects: VecDeque::new(),
             next_id: 0,
-            probe: None,
-            append: None,
+            pending_probe: None,
+            pending_append: None,
             counters: ChangeStats::ZERO,
         }
     }
@@ -179,7 +179,7 @@ impl EffectSink for EffectQueue {
 
     fn probe(&mut self, voter_id: i32, endpoint: Endpoint) -> bool {
         let id = ProbeId(self.new_id());
-        self.probe = Some(id);
+        self.pending_probe = Some(id);
         self.effects.push_back(ChangeEffect::Probe { id, voter_id, endpoint });
         true
     }
@@ -187,7 +187,7 @@ impl EffectSink for EffectQueue {
     fn append(&mut self, records: Vec<ControlRecord>) -> Option<i64> {
         let id = AppendId(self.new_id());
         if records.iter().any(|record| matches!(record, ControlRecord::Voters(_))) {
-            self.append = Some(id);
+            self.pending_append = Some(id);
         }
         self.effects.push_back(ChangeEffect::Append { id, records });
         None
@@ -299,20 +299,20 @@ impl EffectSink for EffectQueue {
 pub struct VoterChanges {
     config: ChangeConfig,
     is_shutting_down: bool,
-    changes: ChangeHandler,
-    queue: EffectQueue,
+    change_handler: ChangeHandler,
+    effect_queue: EffectQueue,
 }
 
 impl VoterChanges {
     /// Creates the state for a new epoch, with no change in progress.
     pub const fn new(config: ChangeConfig) -> Self {
-        let changes = ChangeHandler::new(config.request_timeout_ms, config.lag_max);
-        Self { config, is_shutting_down: false, changes, queue: EffectQueue::new() }
+        let change_handler = ChangeHandler::new(config.request_timeout_ms, config.lag_max);
+        Self { config, is_shutting_down: false, change_handler, effect_queue: EffectQueue::new() }
     }
 
     /// The next effect to execute.
     pub fn poll_effect(&mut self) -> Option<ChangeEffect> {
-        self.queue.effects.pop_front()
+        self.effect_queue.effects.pop_front()
     }
 
     /// Handles an `AddRaftVoter`. Unless it is rejected, the voter is probed with `ApiVersions`.
@@ -334,13 +334,19 @@ impl VoterChanges {
         log: LogVoters<'_>,
         now: Monotonic,
     ) {
-        let Self { config, is_shutting_down, changes, queue } = self;
-        changes.expire(leader, now, queue);
+        let Self { config, is_shutting_down, change_handler, effect_queue } = self;
+        change_handler.expire(leader, now, effect_queue);
         match admit_add(add, &config.receiver(leader, *is_shutting_down)) {
             Ok(endpoint) => {
-                changes.add(request, add, endpoint.clone(), LeaderView { leader, log, now }, queue);
+                change_handler.add(
+                    request,
+                    add,
+                    endpoint.clone(),
+                    LeaderView { leader, log, now },
+                    effect_queue,
+                );
             }
-            Err(error) => queue.respond(request, Err(error), None),
+            Err(error) => effect_queue.respond(request, Err(error), None),
         }
     }
 
@@ -356,13 +362,18 @@ impl VoterChanges {
         log: LogVoters<'_>,
         now: Monotonic,
     ) {
-        let Self { config, is_shutting_down, changes, queue } = self;
-        changes.expire(leader, now, queue);
+        let Self { config, is_shutting_down, change_handler, effect_queue } = self;
+        change_handler.expire(leader, now, effect_queue);
         match admit_remove(remove, &config.receiver(leader, *is_shutting_down)) {
             Ok(()) => {
-                changes.remove(request, &remove.voter, LeaderView { leader, log, now }, queue);
+                change_handler.remove(
+                    request,
+                    &remove.voter,
+                    LeaderView { leader, log, now },
+                    effect_queue,
+                );
             }
-            Err(error) => queue.respond(request, Err(error), None),
+            Err(error) => effect_queue.respond(request, Err(error), None),
         }
     }
 
@@ -379,16 +390,16 @@ impl VoterChanges {
         log: LogVoters<'_>,
         now: Monotonic,
     ) {
-        let Self { config, is_shutting_down, changes, queue } = self;
-        changes.expire(leader, now, queue);
+        let Self { config, is_shutting_down, change_handler, effect_queue } = self;
+        change_handler.expire(leader, now, effect_queue);
         match admit_update(update, &config.receiver(leader, *is_shutting_down)) {
             Ok(supported) => {
                 let (listener, view) = (&config.default_listener, LeaderView { leader, log, now });
-                changes.update(request, update, supported, listener, view, queue);
+                change_handler.update(request, update, supported, listener, view, effect_queue);
             }
             Err(error) => {
                 let current = CurrentLeader::of(leader, &update.listener);
-                queue.respond(request, Err(error), Some(current));
+                effect_queue.respond(request, Err(error), Some(current));
             }
         }
     }
@@ -404,11 +415,11 @@ impl VoterChanges {
         log: LogVoters<'_>,
         now: Monotonic,
     ) -> Connection {
-        if self.queue.probe != Some(id) {
+        if self.effect_queue.pending_probe != Some(id) {
             self.handle_timeout(leader, now);
             return Connection::Free;
         }
-        self.changes.handle_probe_outcome(outcome, leader, log, now, &mut self.queue)
+        self.change_handler.handle_probe_outcome(outcome, leader, log, now, &mut self.effect_queue)
     }
 
     /// Reports that a broker has responded to a probe, so the change is rejected. An unexpected
@@ -417,17 +428,17 @@ impl VoterChanges {
     /// `Deviation:` Kafka accepts any node that advertises `kraft.version` as a voter. A broker
     /// never votes, so the quorum waits for its vote in vain (KAFKA-19021, KAFKA-21771).
     pub fn probed_broker(&mut self, id: ProbeId, leader: &Leader, now: Monotonic) {
-        if self.queue.probe != Some(id) {
+        if self.effect_queue.pending_probe != Some(id) {
             return self.handle_timeout(leader, now);
         }
-        self.changes.reject_broker(leader, now, &mut self.queue);
+        self.change_handler.handle_probed_broker(leader, now, &mut self.effect_queue);
     }
 
     /// Reports the last offset of a queued append. Ignored unless it is the append of the latest
     /// voters record.
     pub fn appended(&mut self, id: AppendId, offset: i64, leader: &Leader) {
-        if self.queue.append.take_if(|awaited| *awaited == id).is_some() {
-            self.changes.appended(offset, leader, &mut self.queue);
+        if self.effect_queue.pending_append.take_if(|awaited| *awaited == id).is_some() {
+            self.change_handler.appended(offset, leader, &mut self.effect_queue);
         }
     }
 
@@ -438,28 +449,31 @@ impl VoterChanges {
     /// resigns only if its removal is committed before the request times out. After a later commit
     /// it stays leader forever.
     pub fn high_watermark_moved(&mut self, leader: &mut Leader, log: LogVoters<'_>) {
-        self.changes.on_high_watermark(leader, log, &mut self.queue);
+        self.change_handler.on_high_watermark(leader, log, &mut self.effect_queue);
     }
 
     /// Whether a change is in progress: Kafka's metric `uncommitted-voter-change`.
     pub const fn pending(&self) -> PendingChange {
-        self.changes.pending()
+        self.change_handler.pending()
     }
 
     /// The metrics of the changes in this epoch. O(1).
     pub fn stats(&self) -> ChangeStats {
-        ChangeStats { is_pending: self.pending() == PendingChange::Yes, ..self.queue.counters }
+        ChangeStats {
+            is_pending: self.pending() == PendingChange::Yes,
+            ..self.effect_queue.counters
+        }
     }
 
     /// When to call [`handle_timeout`](Self::handle_timeout).
     pub fn next_deadline(&self) -> Option<Monotonic> {
-        self.changes.deadline()
+        self.change_handler.deadline()
     }
 
     /// Expires a change that has timed out; harmless at any time. Its record, if it was written,
     /// stays in the log.
     pub fn handle_timeout(&mut self, leader: &Leader, now: Monotonic) {
-        self.changes.expire(leader, now, &mut self.queue);
+        self.change_handler.expire(leader, now, &mut self.effect_queue);
     }
 
     /// Upgrades `kraft.version` to `level`; `epoch` is the caller's leader epoch. Returns whether
@@ -482,7 +496,7 @@ impl VoterChanges {
         leader: &mut Leader,
         log: LogVoters<'_>,
     ) -> Result<bool, UpgradeError> {
-        self.changes.upgrade(epoch, level, mode, leader, log, &mut self.queue)
+        self.change_handler.upgrade(epoch, level, mode, leader, log, &mut self.effect_queue)
     }
 
     /// Reports that the leader is about to shut down, so that further requests are rejected.
@@ -493,7 +507,7 @@ impl VoterChanges {
     /// Fails the change in progress, because the leader resigns. The host must drop any record that
     /// was queued and not appended.
     pub fn close(&mut self, leader: &Leader) {
-        self.changes.close(leader, &mut self.queue);
+        self.change_handler.close(leader, &mut self.effect_queue);
     }
 }
 

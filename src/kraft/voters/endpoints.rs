@@ -202,8 +202,8 @@ impl ListenerName {
         if name.chars().all(|character| character <= ' ') {
             return Err(BlankListenerName);
         }
-        let is_normal = |byte: u8| byte.is_ascii() && !byte.is_ascii_lowercase();
-        if name.bytes().all(is_normal) {
+        let is_normalised = |byte: u8| byte.is_ascii() && !byte.is_ascii_lowercase();
+        if name.bytes().all(is_normalised) {
             return Ok(Self(name.into()));
         }
         Ok(Self(name.to_uppercase().into()))

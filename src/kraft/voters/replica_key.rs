@@ -68,7 +68,7 @@ impl ReplicaKey {
 /// Orders by node id, then by directory id. A missing directory id counts as zero.
 impl Ord for ReplicaKey {
     fn cmp(&self, other: &Self) -> Ordering {
-        let directories = || compare_ids(self.directory_bits(), other.directory_bits());
+        let directories = || compare_directory_ids(self.directory_bits(), other.directory_bits());
         self.id.cmp(&other.id).then_with(directories)
     }
 }
@@ -145,15 +145,15 @@ impl DirectoryId {
 }
 
 /// Compares two directory ids in Kafka's UUID order. Zero stands for no directory id.
-fn compare_ids(a: u128, b: u128) -> Ordering {
+fn compare_directory_ids(a: u128, b: u128) -> Ordering {
     // Flipping the sign bit of each half turns its signed order into an unsigned one.
-    const SIGNS: u128 = 1 << 127 | 1 << 63;
-    (a ^ SIGNS).cmp(&(b ^ SIGNS))
+    const SIGN_BITS: u128 = 1 << 127 | 1 << 63;
+    (a ^ SIGN_BITS).cmp(&(b ^ SIGN_BITS))
 }
 
 impl Ord for DirectoryId {
     fn cmp(&self, other: &Self) -> Ordering {
-        compare_ids(self.as_u128(), other.as_u128())
+        compare_directory_ids(self.as_u128(), other.as_u128())
     }
 }
 
@@ -203,7 +203,7 @@ impl fmt::Debug for DirectoryId {
 #[non_exhaustive]
 pub enum ParseDirectoryIdError {
     /// The string is not 22 characters long, not counting an optional `==` of padding.
-    #[error("a directory id has {} characters, not {length}", base64_id::LEN)]
+    #[error("a directory id has {} characters, not {length}", base64_id::ENCODED_LEN)]
     Length {
         /// The string's length in bytes.
         length: usize,
@@ -234,12 +234,12 @@ impl FromStr for DirectoryId {
         let characters = text.strip_suffix("==").unwrap_or(text).as_bytes();
         let characters =
             characters.try_into().map_err(|_| ParseDirectoryIdError::Length { length })?;
-        let read = base64_id::decode(characters).map_err(
+        let decoded_id = base64_id::decode(characters).map_err(
             |base64_id::InvalidCharacter { byte, position }| ParseDirectoryIdError::Character {
                 byte,
                 position,
             },
         )?;
-        Self::from_u128(read.bits).ok_or(ParseDirectoryIdError::Zero)
+        Self::from_u128(decoded_id.bits).ok_or(ParseDirectoryIdError::Zero)
     }
 }

@@ -164,7 +164,7 @@ impl VoterSet {
     #[allow(clippy::needless_pass_by_value, reason = "the caller has no further use for the entry")]
     pub fn add_voter(&self, voter: VoterNode) -> Result<Self, VoterChangeError> {
         let index = match self.search(voter.key.id) {
-            Ok(index) => return Err(self.duplicate(index, voter.key)),
+            Ok(index) => return Err(self.duplicate_error(index, voter.key)),
             Err(index) => index,
         };
         Ok(self.spliced(index..index, Some(&voter)))
@@ -177,9 +177,9 @@ impl VoterSet {
     /// [`VoterChangeError::NotFound`]; [`VoterChangeError::OnlyVoter`]: the last voter cannot be
     /// removed.
     pub fn remove_voter(&self, key: &ReplicaKey) -> Result<Self, VoterChangeError> {
-        let Some(index) = self.index(key.id) else { return Err(self.not_found(key)) };
+        let Some(index) = self.index(key.id) else { return Err(self.not_found_error(key)) };
         if self.voters.get(index).is_none_or(|voter| voter.key != *key) {
-            return Err(self.not_found(key));
+            return Err(self.not_found_error(key));
         }
         if self.len() == 1 {
             return Err(VoterChangeError::OnlyVoter { key: *key });
@@ -194,7 +194,7 @@ impl VoterSet {
     /// [`VoterChangeError::NotFound`] if the replica [is not](Self::is_voter) in the set.
     pub fn update_voter(&self, voter: VoterNode) -> Result<Self, VoterChangeError> {
         if !self.is_voter(&voter.key) {
-            return Err(self.not_found(&voter.key));
+            return Err(self.not_found_error(&voter.key));
         }
         self.update_voter_ignoring_directory_id(voter)
     }
@@ -209,7 +209,9 @@ impl VoterSet {
         &self,
         voter: VoterNode,
     ) -> Result<Self, VoterChangeError> {
-        let Some(index) = self.index(voter.key.id) else { return Err(self.not_found(&voter.key)) };
+        let Some(index) = self.index(voter.key.id) else {
+            return Err(self.not_found_error(&voter.key));
+        };
         Ok(self.spliced(index..index + 1, Some(&voter)))
     }
 
@@ -246,12 +248,12 @@ impl VoterSet {
         self.search(id).ok()
     }
 
-    fn duplicate(&self, index: usize, key: ReplicaKey) -> VoterChangeError {
+    fn duplicate_error(&self, index: usize, key: ReplicaKey) -> VoterChangeError {
         let voter = self.voters.get(index).map_or(key, |voter| voter.key);
         VoterChangeError::Duplicate { key, voter }
     }
 
-    fn not_found(&self, key: &ReplicaKey) -> VoterChangeError {
+    fn not_found_error(&self, key: &ReplicaKey) -> VoterChangeError {
         VoterChangeError::NotFound { key: *key, voter: self.get(key.id).map(|voter| voter.key) }
     }
 }
@@ -304,7 +306,7 @@ pub enum VoterChangeError {
         voter: ReplicaKey,
     },
     /// The voter is not in the set.
-    #[error("{key} is not a voter{}", SameId(*.voter))]
+    #[error("{key} is not a voter{}", SameNodeIdHint(*.voter))]
     NotFound {
         /// The key.
         key: ReplicaKey,
@@ -330,9 +332,9 @@ impl VoterChangeError {
 }
 
 /// Formats the end of the `NotFound` message: the voter with the same node id, if there is one.
-struct SameId(Option<ReplicaKey>);
+struct SameNodeIdHint(Option<ReplicaKey>);
 
-impl fmt::Display for SameId {
+impl fmt::Display for SameNodeIdHint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.map_or(Ok(()), |voter| write!(f, ", but {voter} is"))
     }

@@ -22,7 +22,7 @@ impl<T> fmt::Debug for Secret<T> {
 }
 
 /// The encoding of list elements. The version is 0, since no element has versioned fields.
-const FLEXIBLE: Encoding = Encoding { version: 0, is_flexible: true };
+const FLEXIBLE_ENCODING: Encoding = Encoding { version: 0, is_flexible: true };
 
 /// The type of a field. `name` is the field's name, for errors.
 pub(super) trait Field<'a>: Sized {
@@ -68,13 +68,13 @@ impl Element<'_> for LogDirectoryId {
     }
 }
 
-fn required<T>(value: Option<T>, field: &'static str) -> Result<T, Malformed> {
-    value.ok_or(Malformed::Length { field, length: -1 })
+fn require_non_null<T>(value: Option<T>, field: &'static str) -> Result<T, Malformed> {
+    value.ok_or(Malformed::InvalidLength { field, length: -1 })
 }
 
 impl<'a> Field<'a> for &'a [u8] {
     fn decode(reader: &mut Reader<'a>, name: &'static str) -> Result<Self, Malformed> {
-        required(reader.compact_bytes(name)?, name)
+        require_non_null(reader.compact_bytes(name)?, name)
     }
 
     fn encode(&self, _: &'static str, out: &mut Vec<u8>) -> Result<(), TextTooLong> {
@@ -87,9 +87,10 @@ impl<'a> Field<'a> for &'a [u8] {
 impl<'a> Field<'a> for Option<Text<'a>> {
     fn decode(reader: &mut Reader<'a>, field: &'static str) -> Result<Self, Malformed> {
         match reader.compact_bytes(field)? {
-            Some(bytes) if bytes.len() > SHORT_STRING_MAX => {
-                Err(Malformed::Length { field, length: bytes.len().try_into().unwrap_or(i64::MAX) })
-            }
+            Some(bytes) if bytes.len() > SHORT_STRING_MAX => Err(Malformed::InvalidLength {
+                field,
+                length: bytes.len().try_into().unwrap_or(i64::MAX),
+            }),
             bytes => Ok(bytes.map(Text::from)),
         }
     }
@@ -105,7 +106,7 @@ impl<'a> Field<'a> for Option<Text<'a>> {
 
 impl<'a> Field<'a> for Text<'a> {
     fn decode(reader: &mut Reader<'a>, name: &'static str) -> Result<Self, Malformed> {
-        required(<Option<Self>>::decode(reader, name)?, name)
+        require_non_null(<Option<Self>>::decode(reader, name)?, name)
     }
 
     fn encode(&self, name: &'static str, out: &mut Vec<u8>) -> Result<(), TextTooLong> {
@@ -116,7 +117,7 @@ impl<'a> Field<'a> for Text<'a> {
 impl<'a, T: Element<'a> + Field<'a>> Field<'a> for Option<List<'a, T>> {
     #[inline]
     fn decode(reader: &mut Reader<'a>, name: &'static str) -> Result<Self, Malformed> {
-        List::read_nullable(reader, FLEXIBLE, name)
+        List::read_nullable(reader, FLEXIBLE_ENCODING, name)
     }
 
     fn encode(&self, name: &'static str, out: &mut Vec<u8>) -> Result<(), TextTooLong> {
@@ -128,7 +129,7 @@ impl<'a, T: Element<'a> + Field<'a>> Field<'a> for Option<List<'a, T>> {
 impl<'a, T: Element<'a> + Field<'a>> Field<'a> for List<'a, T> {
     #[inline]
     fn decode(reader: &mut Reader<'a>, name: &'static str) -> Result<Self, Malformed> {
-        List::read(reader, FLEXIBLE, name)
+        List::read(reader, FLEXIBLE_ENCODING, name)
     }
 
     fn encode(&self, name: &'static str, out: &mut Vec<u8>) -> Result<(), TextTooLong> {

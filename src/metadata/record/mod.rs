@@ -157,10 +157,10 @@ impl From<Malformed> for FieldError {
             Malformed::Truncated { field, needed, remaining } => {
                 Self::Truncated { field, needed, remaining }
             }
-            Malformed::Overlong { field } | Malformed::NotUtf8 { field } => {
+            Malformed::VarintTooLong { field } | Malformed::NotUtf8 { field } => {
                 Self::Encoding { field }
             }
-            Malformed::Length { field, length } => Self::Length { field, length },
+            Malformed::InvalidLength { field, length } => Self::Length { field, length },
         }
     }
 }

@@ -27,8 +27,8 @@ use kafka_protocol::messages::{
 };
 
 /// The `authorized_operations` of a topic and of the cluster without an authorizer: all operations.
-const TOPIC_OPERATIONS: i32 = 3576;
-const CLUSTER_OPERATIONS: i32 = 8096;
+const ALL_TOPIC_OPERATIONS: i32 = 3576;
+const ALL_CLUSTER_OPERATIONS: i32 = 8096;
 
 /// A metadata image as seen by the clients of one listener, with the relevant broker configs.
 ///
@@ -99,7 +99,7 @@ impl<'a> ClusterView<'a> {
             let topic = MetadataResponseTopic::default().with_name(None).with_topic_id(id.into());
             topic.with_error_code(ErrorCode::UnknownTopicId.code())
         });
-        let (mut topics, mut missing): (Vec<_>, _) = (unknown.collect(), Vec::new());
+        let (mut topics, mut topics_to_create): (Vec<_>, _) = (unknown.collect(), Vec::new());
         let may_create = self.auto_create_topics && request.allow_auto_topic_creation;
         for name in names {
             let found = image.topic_by_name(name);
@@ -117,11 +117,11 @@ impl<'a> ClusterView<'a> {
                 topic.error_code = missing_topic_error(name).code();
                 if may_create {
                     topic.topic_id = TopicId::ZERO.into();
-                    missing.extend(is_valid_name(name).then(|| TopicName::from(name)));
+                    topics_to_create.extend(is_valid_name(name).then(|| TopicName::from(name)));
                 }
             }
             if request.include_topic_authorized_operations {
-                topic.topic_authorized_operations = TOPIC_OPERATIONS;
+                topic.topic_authorized_operations = ALL_TOPIC_OPERATIONS;
             }
             topics.push(topic);
         }
@@ -138,9 +138,9 @@ impl<'a> ClusterView<'a> {
             .with_controller_id(self.controller_id.unwrap_or(-1).into())
             .with_topics(topics);
         if request.include_cluster_authorized_operations {
-            response.cluster_authorized_operations = CLUSTER_OPERATIONS;
+            response.cluster_authorized_operations = ALL_CLUSTER_OPERATIONS;
         }
-        (response, missing)
+        (response, topics_to_create)
     }
 
     fn partition_metadata(
@@ -200,7 +200,7 @@ impl<'a> ClusterView<'a> {
             .with_controller_id(controller.unwrap_or(-1).into())
             .with_brokers(brokers.collect())
             .with_cluster_authorized_operations(if operations {
-                CLUSTER_OPERATIONS
+                ALL_CLUSTER_OPERATIONS
             } else {
                 i32::MIN
             })
@@ -238,7 +238,7 @@ impl<'a> ClusterView<'a> {
             if remaining == 0 {
                 return response.with_next_cursor(Some(cursor(0)));
             }
-            let topic = topic_entry(name).with_topic_authorized_operations(TOPIC_OPERATIONS);
+            let topic = topic_entry(name).with_topic_authorized_operations(ALL_TOPIC_OPERATIONS);
             let topic = topic.with_is_internal(is_internal(name));
             let Some(found) = image.topic_by_name(name) else {
                 response.topics.push(topic.with_error_code(missing_topic_error(name).code()));

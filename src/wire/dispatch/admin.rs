@@ -240,18 +240,18 @@ pub(super) fn list_transactions(
     let error_result =
         |code: ErrorCode| ListTransactionsResponse::default().with_error_code(code.code());
     let filters = ListFilters::new(request);
-    let compiled = match filters.pattern().map(context.compile_id_pattern) {
+    let id_matcher = match filters.pattern().map(context.compile_id_pattern) {
         Some(None) => {
             return Exchange::from_response(error_result(ErrorCode::InvalidRegularExpression));
         }
-        compiled => compiled.flatten(),
+        id_matcher => id_matcher.flatten(),
     };
-    let (response, shared) = (filters.response([]), Arc::new((filters.into_shared(), compiled)));
+    let (response, shared) = (filters.response([]), Arc::new((filters.into_shared(), id_matcher)));
     let calls = (0..context.transaction_partitions).map(|partition| {
         let shared = Arc::clone(&shared);
         TransactionCall::query(partition, move |shard, env| {
-            let (filters, compiled) = &*shared;
-            let matches = |id: &str| compiled.as_ref().is_none_or(|matches| matches(id));
+            let (filters, id_matcher) = &*shared;
+            let matches = |id: &str| id_matcher.as_ref().is_none_or(|matches| matches(id));
             let filter = filters.filter(&matches);
             let listed = shard.coordinator().list(&filter, env.time).map_err(|it| it.code())?;
             Ok(filters.response(listed).transaction_states)

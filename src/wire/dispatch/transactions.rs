@@ -130,11 +130,11 @@ pub(super) fn add_partitions(
             response.answer(index, Err(code));
             continue;
         }
-        let mut last: Option<(*const str, Result<TopicName, ErrorCode>)> = None;
+        let mut last_topic: Option<(*const str, Result<TopicName, ErrorCode>)> = None;
         let names = it.check(|topic, partition| {
             // A topic name can be long, so it is authorized and copied once for its partitions.
-            last.take_if(|&mut (name, _)| !core::ptr::eq(name, topic));
-            let (_, name) = last.get_or_insert_with(|| {
+            last_topic.take_if(|&mut (name, _)| !core::ptr::eq(name, topic));
+            let (_, name) = last_topic.get_or_insert_with(|| {
                 (
                     core::ptr::from_ref(topic),
                     authorize(Resource::Topic(topic)).map(|()| topic.into()),

@@ -92,13 +92,13 @@ fn partition_request(partition: &fetch_request::FetchPartition) -> PartitionRequ
             fetch_offset: partition.fetch_offset,
             log_start_offset: partition.log_start_offset,
             max_bytes: partition.partition_max_bytes,
-            leader_epoch: epoch(partition.current_leader_epoch),
-            last_fetched_epoch: epoch(partition.last_fetched_epoch),
+            leader_epoch: optional_epoch(partition.current_leader_epoch),
+            last_fetched_epoch: optional_epoch(partition.last_fetched_epoch),
         },
     }
 }
 
-fn epoch(wire: i32) -> Option<i32> {
+fn optional_epoch(wire: i32) -> Option<i32> {
     (wire >= 0).then_some(wire)
 }
 

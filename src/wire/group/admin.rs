@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use kafka_protocol::messages::delete_groups_response::DeletableGroupResult;
 use kafka_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
-use kafka_protocol::messages::list_groups_response::ListedGroup as Listed;
+use kafka_protocol::messages::list_groups_response::ListedGroup as WireListedGroup;
 use kafka_protocol::messages::{GroupId, ListGroupsRequest};
 use kafka_protocol::protocol::StrBytes;
 
@@ -120,8 +120,8 @@ pub fn with_group_filter<T>(
 
 /// One group's entry in a `ListGroups` response. The state is encoded from version 4 on, and the
 /// type from version 5 on.
-pub fn listed_group(group: ListedGroup<'_>) -> Listed {
-    Listed::default()
+pub fn listed_group(group: ListedGroup<'_>) -> WireListedGroup {
+    WireListedGroup::default()
         .with_group_id(str_bytes(group.group_id).into())
         .with_protocol_type(str_bytes(group.protocol_type))
         .with_group_state(StrBytes::from_static_str(group.state))

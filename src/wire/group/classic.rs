@@ -83,7 +83,7 @@ pub fn join_group_response(outcome: JoinAnswer, version: i16) -> JoinGroupRespon
         .with_error_code(error_code(&outcome.result))
         .with_generation_id(outcome.generation)
         .with_protocol_type(outcome.protocol_type.as_deref().map(str_bytes))
-        .with_protocol_name(protocol.or_else(|| no_protocol(version)))
+        .with_protocol_name(protocol.or_else(|| absent_protocol_name(version)))
         .with_leader(str_bytes(outcome.leader.as_deref().unwrap_or_default()))
         .with_skip_assignment(outcome.skip_assignment)
         .with_member_id(str_bytes(outcome.member_id.as_deref().unwrap_or_default()))
@@ -93,10 +93,10 @@ pub fn join_group_response(outcome: JoinAnswer, version: i16) -> JoinGroupRespon
 /// The response to a `JoinGroup` request that does not reach the coordinator.
 pub(in crate::wire) fn join_error_response(error: ErrorCode, version: i16) -> JoinGroupResponse {
     let response = JoinGroupResponse::default().with_error_code(error.code());
-    response.with_protocol_name(no_protocol(version))
+    response.with_protocol_name(absent_protocol_name(version))
 }
 
-fn no_protocol(version: i16) -> Option<StrBytes> {
+fn absent_protocol_name(version: i16) -> Option<StrBytes> {
     (version < NULL_PROTOCOL_VERSION).then(StrBytes::default)
 }
 

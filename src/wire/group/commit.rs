@@ -43,7 +43,7 @@ struct CommittedOffset {
 }
 
 /// Converts the topics of `OffsetCommit` or `TxnOffsetCommit`, whose types have the same fields.
-macro_rules! topics {
+macro_rules! convert_topics {
     ($topics:expr, |$topic:ident| $id:expr) => {
         $topics.into_iter().map(|$topic| {
             let id = $id;
@@ -114,7 +114,7 @@ impl PendingCommit {
         version: i16,
         find: impl FnMut(&str, TopicId) -> Result<TopicView<'i>, ErrorCode>,
     ) -> Result<Self, OffsetCommitResponse> {
-        let topics = topics!(take(&mut request.topics), |topic| topic.topic_id);
+        let topics = convert_topics!(take(&mut request.topics), |topic| topic.topic_id);
         let topics = RequestedTopics::new(topics, version >= TOPIC_IDS_VERSION, find);
         if topics.is_all_rejected() {
             return Err(commit_response(topics, |_| ErrorCode::None));
@@ -150,7 +150,7 @@ impl PendingCommit {
                 epoch: request.generation_id_or_member_epoch,
             },
             retention_ms: Some(request.retention_time_ms).filter(|&ms| ms != -1),
-            offsets: &offsets(&self.topics),
+            offsets: &offsets_to_commit(&self.topics),
         })
     }
 
@@ -161,7 +161,7 @@ impl PendingCommit {
     }
 }
 
-fn offsets(topics: &RequestedTopics<CommittedOffset>) -> Vec<OffsetToCommit<'_>> {
+fn offsets_to_commit(topics: &RequestedTopics<CommittedOffset>) -> Vec<OffsetToCommit<'_>> {
     let offsets = topics.accepted().map(|(topic, partition, it)| OffsetToCommit {
         topic: &topic.name,
         topic_id: topic.id,
@@ -176,7 +176,7 @@ fn offsets(topics: &RequestedTopics<CommittedOffset>) -> Vec<OffsetToCommit<'_>>
 /// The error code of a partition, by its index among the partitions passed to the coordinator.
 fn partition_error(result: &Result<RefusedPartitions, ErrorCode>, position: usize) -> ErrorCode {
     match result {
-        Ok(refused) => refused.code(position),
+        Ok(rejected) => rejected.code(position),
         Err(error) => *error,
     }
 }
@@ -240,7 +240,7 @@ impl PendingTxnCommit {
         version: i16,
         find: impl FnMut(&str, TopicId) -> Result<TopicView<'i>, ErrorCode>,
     ) -> Result<Self, TxnOffsetCommitResponse> {
-        let topics = topics!(take(&mut request.topics), |topic| topic.topic_id());
+        let topics = convert_topics!(take(&mut request.topics), |topic| topic.topic_id());
         let topics = RequestedTopics::new(topics, version >= TXN_TOPIC_IDS_VERSION, find);
         if topics.is_all_rejected() || request.group_id.is_empty() {
             return Err(txn_commit_response(topics, version, |_| ErrorCode::InvalidGroupId));
@@ -286,7 +286,7 @@ impl PendingTxnCommit {
                 epoch: request.generation_id,
             },
             retention_ms: None,
-            offsets: &offsets(&self.topics),
+            offsets: &offsets_to_commit(&self.topics),
         };
         call(self.producer(), &commit)
     }
@@ -381,12 +381,12 @@ impl PendingDelete {
 
     /// Builds the response. O(partitions).
     pub fn response(self, result: Result<RefusedPartitions, OffsetsError>) -> OffsetDeleteResponse {
-        let refused = match result {
-            Ok(refused) => refused,
+        let rejected = match result {
+            Ok(rejected) => rejected,
             Err(error) => return Self::error_response(error.code()),
         };
         let topics =
-            self.topics.results(|position| refused.code(position)).into_iter().map(|topic| {
+            self.topics.results(|position| rejected.code(position)).into_iter().map(|topic| {
                 let partitions = topic.partitions.into_iter().map(|(partition, code)| {
                     OffsetDeleteResponsePartition::default()
                         .with_partition_index(partition)

@@ -138,10 +138,10 @@ pub fn described_consumer_group(
         .with_group_epoch(group.epoch)
         .with_assignment_epoch(group.assignment_epoch)
         .with_assignor_name(str_bytes(&group.assignor))
-        .with_members(group.members.iter().map(|it| member(it, image)).collect())
+        .with_members(group.members.iter().map(|it| described_member(it, image)).collect())
 }
 
-fn member(member: &ConsumerMemberDescription, image: &dyn MetadataImage) -> Member {
+fn described_member(member: &ConsumerMemberDescription, image: &dyn MetadataImage) -> Member {
     let member_type = if member.is_classic { CLASSIC_MEMBER } else { CONSUMER_MEMBER };
     Member::default()
         .with_member_id(str_bytes(&member.member_id))
@@ -152,12 +152,15 @@ fn member(member: &ConsumerMemberDescription, image: &dyn MetadataImage) -> Memb
         .with_client_host(str_bytes(&member.client_host))
         .with_subscribed_topic_names(member.topics.iter().map(|it| str_bytes(it).into()).collect())
         .with_subscribed_topic_regex(Some(str_bytes(&member.expression)))
-        .with_assignment(assignment(&member.assignment, image))
-        .with_target_assignment(assignment(&member.target, image))
+        .with_assignment(described_assignment(&member.assignment, image))
+        .with_target_assignment(described_assignment(&member.target, image))
         .with_member_type(member_type)
 }
 
-fn assignment(partitions: &[TopicIdPartition], image: &dyn MetadataImage) -> DescribedAssignment {
+fn described_assignment(
+    partitions: &[TopicIdPartition],
+    image: &dyn MetadataImage,
+) -> DescribedAssignment {
     let topics = partitions.chunk_by(|one, next| one.topic_id == next.topic_id);
     let topics = topics.filter_map(|partitions| {
         let topic = image.topic_by_id(partitions.first()?.topic_id)?;

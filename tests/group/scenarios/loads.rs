@@ -147,6 +147,27 @@ fn a_deleted_group_stays_deleted_when_compaction_drops_only_its_own_tombstone() 
 }
 
 #[test]
+fn a_group_deleted_after_a_rejected_write_stays_deleted_after_a_load() {
+    for is_compacted in [false, true] {
+        let mut host = Host::new(GroupConfig::default());
+        host.call(commit(GROUP, [0]));
+        // The join replaces the simple group with a consumer group, and the rollback restores it.
+        host.writes_left = 0;
+        assert_eq!(host.join_consumer(GROUP, "m", &["a"]), ErrorCode::CoordinatorNotAvailable);
+        assert_eq!((host.listed(), host.log.len()), (1, 1));
+        host.writes_left = usize::MAX;
+        host.call(|it, env| it.delete_groups(REQUEST, &[GROUP], env));
+        assert_eq!((host.listed(), host.log.len()), (0, 3));
+        if is_compacted {
+            // Compaction removes the group's tombstone, but keeps the offset and its tombstone.
+            host.log.pop();
+        }
+        assert_eq!(host.reload(), 0);
+        assert_eq!((host.listed(), host.fetch(GROUP, None)), (0, Ok(Vec::new())));
+    }
+}
+
+#[test]
 fn offsets_of_a_streams_group_do_not_expire_while_streams_groups_are_disabled() {
     let mut host = Host::new(GroupConfig::default());
     host.call(commit("streams", [0]));

@@ -16,7 +16,7 @@ use kafka_protocol::protocol::StrBytes;
 use std::collections::HashMap;
 
 /// The maximum length, in characters, of the error message of [`reject_invalid`].
-const MAX_MESSAGE: usize = 200;
+const MAX_ERROR_MESSAGE_CHARS: usize = 200;
 
 pub(in crate::api) fn incremental(
     local: &LocalController,
@@ -67,7 +67,7 @@ pub(in crate::api) fn reject_invalid(request: RequestKind) -> Option<ResponseKin
         let value = value.filter(|_| kind == BROKER)?;
         let reason = static_config::parse(&format!("{name}={value}")).err()?;
         // Truncated, because the message is repeated for each resource.
-        Some(string(reason.chars().take(MAX_MESSAGE).collect::<String>()))
+        Some(string(reason.chars().take(MAX_ERROR_MESSAGE_CHARS).collect::<String>()))
     };
     let code = ErrorCode::InvalidRequest.code();
     match request {

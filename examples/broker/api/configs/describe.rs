@@ -4,7 +4,7 @@ use super::{source_id, string};
 use crate::api_error::ApiError;
 use crate::config::definitions::{DEFINITIONS, Definition};
 use crate::config::resource::{BROKER, GROUP, TOPIC, check_broker, group_configs};
-use crate::config::{ConfigOverrides, Defaults, Source, group};
+use crate::config::{BrokerDefaults, ConfigOverrides, ConfigSource, group};
 use crate::topics::{MetadataCache, Topics};
 use kafka_coordination::metadata::ConfigResourceType;
 use kafka_coordination::{ErrorCode, TopicName};
@@ -25,7 +25,7 @@ struct DescribeOptions {
 
 pub(in crate::api) fn handle(
     cache: &MetadataCache,
-    defaults: &Defaults,
+    defaults: &BrokerDefaults,
     is_clustered: bool,
     request: DescribeConfigsRequest,
 ) -> DescribeConfigsResponse {
@@ -55,7 +55,7 @@ pub(in crate::api) fn handle(
 
 fn describe(
     cache: &MetadataCache,
-    defaults: &Defaults,
+    defaults: &BrokerDefaults,
     is_clustered: bool,
     resource: &DescribeConfigsResource,
     options: DescribeOptions,
@@ -69,19 +69,22 @@ fn describe(
         }
         GROUP => {
             let overrides = group_configs(topics.image(), name);
-            resource_configs(defaults, group::DEFINITIONS, &overrides, Source::Group, options)
+            resource_configs(defaults, group::DEFINITIONS, &overrides, ConfigSource::Group, options)
         }
         BROKER => {
             check_broker(cache.node.id, name)?;
             let mut configs = broker_configs(defaults, is_clustered, options);
-            let source =
-                if name.is_empty() { Source::DynamicDefault } else { Source::DynamicBroker };
+            let source = if name.is_empty() {
+                ConfigSource::DynamicDefault
+            } else {
+                ConfigSource::DynamicBroker
+            };
             if name.is_empty() {
                 configs.clear();
             }
             for (key, value) in topics.image().configs(ConfigResourceType::BROKER, name) {
                 if !configs.iter().any(|config| *config.name == *key) {
-                    configs.push(dynamic(key, value, source, options));
+                    configs.push(describe_dynamic_config(key, value, source, options));
                 }
             }
             configs
@@ -99,22 +102,22 @@ fn describe(
 
 fn topic_configs(
     topics: &Topics,
-    defaults: &Defaults,
+    defaults: &BrokerDefaults,
     name: &str,
     options: DescribeOptions,
 ) -> Result<Vec<DescribeConfigsResourceResult>, ApiError> {
     TopicName::validate(name).map_err(|error| ApiError::of(error.code(), &error))?;
     let unknown = || ApiError::new(ErrorCode::UnknownTopicOrPartition, "");
     let config = &topics.by_name(name).ok_or_else(unknown)?.config;
-    Ok(resource_configs(defaults, DEFINITIONS, config.overrides(), Source::Topic, options))
+    Ok(resource_configs(defaults, DEFINITIONS, config.overrides(), ConfigSource::Topic, options))
 }
 
 /// Describes the configs of a topic or a group. Overrides are reported with `override_source`.
 fn resource_configs(
-    defaults: &Defaults,
+    defaults: &BrokerDefaults,
     definitions: &[Definition],
     overrides: &ConfigOverrides,
-    override_source: Source,
+    override_source: ConfigSource,
     options: DescribeOptions,
 ) -> Vec<DescribeConfigsResourceResult> {
     let config = |definition: &Definition| {
@@ -132,7 +135,7 @@ fn resource_configs(
 
 /// Describes the broker configs that supply the defaults of topic and group configs.
 fn broker_configs(
-    defaults: &Defaults,
+    defaults: &BrokerDefaults,
     is_clustered: bool,
     options: DescribeOptions,
 ) -> Vec<DescribeConfigsResourceResult> {
@@ -147,15 +150,16 @@ fn broker_configs(
 
 /// Describes a dynamic broker config. As in Kafka, a config of unknown type counts as sensitive, so
 /// its value is omitted.
-fn dynamic(
+fn describe_dynamic_config(
     key: &str,
     value: &str,
-    source: Source,
+    source: ConfigSource,
     options: DescribeOptions,
 ) -> DescribeConfigsResourceResult {
-    let mut known = DEFINITIONS.iter().chain(group::DEFINITIONS);
-    let known = known.find(|definition| definition.broker_synonym == Some(key));
-    let (name, value) = (string(key.to_owned()), known.map(|_| string(value.to_owned())));
+    let mut definitions = DEFINITIONS.iter().chain(group::DEFINITIONS);
+    let known_definition = definitions.find(|definition| definition.broker_synonym == Some(key));
+    let (name, value) =
+        (string(key.to_owned()), known_definition.map(|_| string(value.to_owned())));
     let synonym = DescribeConfigsSynonym::default()
         .with_name(name.clone())
         .with_value(value.clone())
@@ -164,9 +168,9 @@ fn dynamic(
         .with_name(name)
         .with_value(value)
         .with_synonyms(options.has_synonyms.then_some(synonym).into_iter().collect())
-        .with_is_sensitive(known.is_none())
+        .with_is_sensitive(known_definition.is_none())
         .with_config_source(source_id(source))
-        .with_config_type(known.map_or(0, |definition| definition.kind.id()))
+        .with_config_type(known_definition.map_or(0, |definition| definition.kind.id()))
         .with_documentation(None)
 }
 
@@ -174,7 +178,7 @@ fn config(
     definition: &Definition,
     name: &'static str,
     value: String,
-    source: Source,
+    source: ConfigSource,
     options: DescribeOptions,
 ) -> DescribeConfigsResourceResult {
     let documentation = options.has_documentation.then(|| string(definition.documentation));
@@ -188,7 +192,7 @@ fn config(
 
 /// The broker synonyms of a config, by precedence: dynamic configs, static config, default.
 fn broker_synonyms(
-    defaults: &Defaults,
+    defaults: &BrokerDefaults,
     definition: &Definition,
 ) -> impl Iterator<Item = DescribeConfigsSynonym> + use<> {
     let name = definition.broker_synonym;
@@ -201,11 +205,11 @@ fn broker_synonyms(
     let is_listed = |(other, _): &(&str, &str)| is_set || name.is_none_or(|name| name == *other);
     let default_synonym = definition.default_synonym.filter(is_listed);
     let default_synonym =
-        default_synonym.map(|(name, value)| synonym(name, value.to_owned(), Source::Default));
+        default_synonym.map(|(name, value)| synonym(name, value.to_owned(), ConfigSource::Default));
     overrides.chain(default_synonym)
 }
 
-fn synonym(name: &'static str, value: String, source: Source) -> DescribeConfigsSynonym {
+fn synonym(name: &'static str, value: String, source: ConfigSource) -> DescribeConfigsSynonym {
     DescribeConfigsSynonym::default()
         .with_name(StrBytes::from_static_str(name))
         .with_value(Some(string(value)))

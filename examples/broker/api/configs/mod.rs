@@ -3,19 +3,19 @@
 pub(super) mod alter;
 pub(super) mod describe;
 
-use crate::config::Source;
+use crate::config::ConfigSource;
 use kafka_protocol::protocol::StrBytes;
 use std::borrow::Cow;
 
 /// The id of Kafka's `ConfigSource`.
-pub(super) const fn source_id(source: Source) -> i8 {
+pub(super) const fn source_id(source: ConfigSource) -> i8 {
     match source {
-        Source::Topic => 1,
-        Source::DynamicBroker => 2,
-        Source::DynamicDefault => 3,
-        Source::StaticBroker => 4,
-        Source::Default => 5,
-        Source::Group => 8,
+        ConfigSource::Topic => 1,
+        ConfigSource::DynamicBroker => 2,
+        ConfigSource::DynamicDefault => 3,
+        ConfigSource::StaticBroker => 4,
+        ConfigSource::Default => 5,
+        ConfigSource::Group => 8,
     }
 }
 

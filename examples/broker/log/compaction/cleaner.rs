@@ -90,7 +90,7 @@ impl Cleaner {
     fn should_retain(&self, header: &BatchHeader, record: &Record<'_>, is_expired: bool) -> bool {
         let offset = header.base_offset.saturating_add(record.offset_delta.into());
         header.is_control
-            || offset >= self.offset_map.until
+            || offset >= self.offset_map.end_offset
             || record.key.is_some_and(|key| {
                 !self.offset_map.is_superseded(key, offset)
                     && (record.value.is_some() || !is_expired)

@@ -42,7 +42,7 @@ const PRODUCERS_PER_LOCK: usize = 1_000;
 
 /// Why a log is compacted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Cause {
+enum CompactionTrigger {
     /// `min.cleanable.dirty.ratio` or `max.compaction.lag.ms` is exceeded.
     Schedule,
     /// The offset map of the previous pass could not hold all keys.
@@ -53,11 +53,11 @@ enum Cause {
 
 /// One pass over a log.
 #[derive(Debug)]
-struct Pass {
+struct CompactionPass {
     groups: VecDeque<SegmentGroup>,
     cleaner: Cleaner,
     /// The first uncleanable offset.
-    until: i64,
+    first_uncleanable_offset: i64,
     files: Option<Files>,
 }
 
@@ -71,40 +71,47 @@ struct RewrittenGroup {
 
 /// Compacts a log if it is dirty enough. Returns whether it was compacted.
 pub(crate) fn compact(log: &Mutex<Log>, now: Timestamp) -> io::Result<bool> {
-    run(log, now, Cause::Schedule)
+    run(log, now, CompactionTrigger::Schedule)
 }
 
 /// Compacts a coordinator's log up to the last stable offset, to free memory and disk space.
 pub(crate) fn reclaim(log: &Mutex<Log>, now: Timestamp) -> io::Result<()> {
     let rolled = lock(log).begin_reclaim(now);
-    let reclaimed = rolled.and_then(|()| run(log, now, Cause::OutOfSpace));
+    let reclaimed = rolled.and_then(|()| run(log, now, CompactionTrigger::OutOfSpace));
     // Keep the backlog non-empty after an error, so that the next scheduled check retries.
     reclaimed.map(drop).inspect_err(|_| lock(log).local.backlog.bytes += 1)
 }
 
-fn run(log: &Mutex<Log>, now: Timestamp, mut cause: Cause) -> io::Result<bool> {
+fn run(log: &Mutex<Log>, now: Timestamp, mut trigger: CompactionTrigger) -> io::Result<bool> {
     let mut target_offset = None;
-    while let Some(pass) = Pass::begin(log, now, cause) {
-        let target_offset = *target_offset.get_or_insert(pass.until);
+    while let Some(pass) = CompactionPass::begin(log, now, trigger) {
+        let target_offset = *target_offset.get_or_insert(pass.first_uncleanable_offset);
         if pass.finish(log, Ok(None))? >= target_offset {
             break;
         }
-        if cause == Cause::Schedule {
-            cause = Cause::Continuation;
+        if trigger == CompactionTrigger::Schedule {
+            trigger = CompactionTrigger::Continuation;
         }
     }
     Ok(target_offset.is_some())
 }
 
-impl Pass {
-    fn begin(log: &Mutex<Log>, now: Timestamp, cause: Cause) -> Option<Self> {
-        let plan = lock(log).plan(now, cause)?;
+impl CompactionPass {
+    fn begin(log: &Mutex<Log>, now: Timestamp, trigger: CompactionTrigger) -> Option<Self> {
+        let plan = lock(log).plan(now, trigger)?;
         let offset_map = OffsetMap::read(&plan);
         let last_records = last_records_of_producers(log, &plan);
         let Plan {
-            until, mut groups, aborted, config, keeps_tombstones, files, codec_bytes, ..
+            first_uncleanable_offset,
+            mut groups,
+            aborted,
+            config,
+            keeps_tombstones,
+            files,
+            codec_bytes,
+            ..
         } = plan;
-        groups.retain(|group| group.base() < offset_map.until);
+        groups.retain(|group| group.base() < offset_map.end_offset);
         let cleaner = Cleaner {
             offset_map,
             transactions: Transactions::new(&aborted),
@@ -113,7 +120,7 @@ impl Pass {
             now: now.as_millis(),
             codec_bytes,
         };
-        Some(Self { groups: groups.into(), cleaner, until, files })
+        Some(Self { groups: groups.into(), cleaner, first_uncleanable_offset, files })
     }
 
     /// Rewrites the next segment group that compaction changes, and replaces its files.
@@ -122,7 +129,7 @@ impl Pass {
             // The new batches count against the memory budget only once they are swapped in.
             let mut batches = Batches::new(group.base(), &Arc::default());
             let mut has_changed = group.segments.len() > 1;
-            for batch in group.pieces.iter().flat_map(plan::batches) {
+            for batch in group.chunks.iter().flat_map(plan::batches) {
                 let is_last = batch.header().last_offset() + 1 == group.end;
                 let kept = self.cleaner.clean(&batch, is_last);
                 has_changed |= !matches!(kept, Some(Cow::Borrowed(_)));
@@ -141,7 +148,7 @@ impl Pass {
                 // transaction's marker.
                 files.delete_snapshots_before(group.end)?;
                 let all = batches.read(group.base(), group.end, usize::MAX, true);
-                replacement::replace(files, &group.segments, &all.pieces, &aborted)?;
+                replacement::replace(files, &group.segments, &all.chunks, &aborted)?;
             }
             return Ok(Some(RewrittenGroup { group, batches, aborted }));
         }
@@ -156,16 +163,16 @@ impl Pass {
         first_group: io::Result<Option<RewrittenGroup>>,
     ) -> io::Result<i64> {
         let mut next = first_group.transpose().or_else(|| self.rewrite_next().transpose());
-        let mut locked = lock(log);
-        while !locked.local.is_closed
+        let mut locked_log = lock(log);
+        while !locked_log.local.is_closed
             && let Some(Ok(rewritten)) = next.take_if(|next| next.is_ok())
         {
-            locked.replace(rewritten);
-            drop(locked);
+            locked_log.replace(rewritten);
+            drop(locked_log);
             next = self.rewrite_next().transpose();
-            locked = lock(log);
+            locked_log = lock(log);
         }
-        let local = &mut locked.local;
+        let local = &mut locked_log.local;
         local.compacting_until = None;
         if local.is_closed {
             return Ok(i64::MAX);
@@ -173,7 +180,7 @@ impl Pass {
         // Deletes the segments that expired during the pass. The next retention check retries.
         let _ = local.delete_old_segments();
         next.transpose()?;
-        local.first_dirty_offset = self.cleaner.offset_map.until;
+        local.first_dirty_offset = self.cleaner.offset_map.end_offset;
         Ok(local.first_dirty_offset)
     }
 }

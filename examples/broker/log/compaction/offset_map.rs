@@ -8,14 +8,14 @@ use std::collections::HashMap;
 use std::ops::ControlFlow;
 
 /// The memory overhead per key, in bytes.
-const OVERHEAD: usize = 80;
+const KEY_OVERHEAD_BYTES: usize = 80;
 
 /// The latest offset of each key in the dirty part of the log.
 #[derive(Debug)]
 pub(super) struct OffsetMap {
     offsets: HashMap<Box<[u8]>, i64>,
     /// The first offset that the map does not cover.
-    pub(super) until: i64,
+    pub(super) end_offset: i64,
     /// The memory that is left for keys.
     bytes_left: usize,
 }
@@ -23,16 +23,19 @@ pub(super) struct OffsetMap {
 impl OffsetMap {
     /// Builds the map from as many keys as fit in memory, but at least one.
     pub(super) fn read(plan: &Plan) -> Self {
-        let mut offset_map =
-            Self { offsets: HashMap::new(), until: plan.until, bytes_left: plan.offset_map_bytes };
+        let mut offset_map = Self {
+            offsets: HashMap::new(),
+            end_offset: plan.first_uncleanable_offset,
+            bytes_left: plan.offset_map_bytes,
+        };
         let mut transactions = Transactions::new(&plan.aborted);
         for batch in plan.batches() {
             let is_committed_data = !transactions.may_discard(&batch) && !batch.header().is_control;
             if is_committed_data
                 && batch.header().last_offset() >= plan.first_dirty_offset
-                && let ControlFlow::Break(until) = offset_map.add(&batch, plan)
+                && let ControlFlow::Break(end_offset) = offset_map.add(&batch, plan)
             {
-                offset_map.until = until;
+                offset_map.end_offset = end_offset;
                 break;
             }
         }
@@ -48,12 +51,12 @@ impl OffsetMap {
             let Some(key) = record.key.filter(|_| offset >= plan.first_dirty_offset) else {
                 continue;
             };
-            if let Some(known) = self.offsets.get_mut(key) {
-                *known = offset;
+            if let Some(latest_offset) = self.offsets.get_mut(key) {
+                *latest_offset = offset;
             } else if self.bytes_left == 0 {
                 return ControlFlow::Break(offset);
             } else {
-                self.bytes_left = self.bytes_left.saturating_sub(key.len() + OVERHEAD);
+                self.bytes_left = self.bytes_left.saturating_sub(key.len() + KEY_OVERHEAD_BYTES);
                 self.offsets.insert(key.into(), offset);
             }
         }

@@ -1,6 +1,6 @@
 //! Decides whether a log is due for compaction, and which segments to compact.
 
-use super::Cause;
+use super::CompactionTrigger;
 use crate::log::batches::Slice;
 use crate::log::files::Files;
 use crate::log::{Compaction, LocalLog, Log};
@@ -13,7 +13,7 @@ use kafka_coordination::producer::RecordBatch;
 #[derive(Debug)]
 pub(super) struct Plan {
     /// The first uncleanable offset, which is the base offset of a segment.
-    pub(super) until: i64,
+    pub(super) first_uncleanable_offset: i64,
     /// The first dirty offset. Earlier passes have cleaned the log below it.
     pub(super) first_dirty_offset: i64,
     pub(super) groups: Vec<SegmentGroup>,
@@ -36,7 +36,7 @@ pub(super) struct SegmentGroup {
     pub(super) end: i64,
     bytes: usize,
     /// The batches, shared with the log.
-    pub(super) pieces: Vec<Bytes>,
+    pub(super) chunks: Vec<Bytes>,
 }
 
 impl SegmentGroup {
@@ -48,13 +48,13 @@ impl SegmentGroup {
 
 impl Plan {
     pub(super) fn batches(&self) -> impl Iterator<Item = RecordBatch<'_>> {
-        self.groups.iter().flat_map(|group| &group.pieces).flat_map(batches)
+        self.groups.iter().flat_map(|group| &group.chunks).flat_map(batches)
     }
 }
 
-/// Parses the batches in a piece (a buffer of consecutive batches).
-pub(super) fn batches(piece: &Bytes) -> impl Iterator<Item = RecordBatch<'_>> {
-    let mut rest = &piece[..];
+/// Parses the batches in a chunk (a buffer of consecutive batches).
+pub(super) fn batches(chunk: &Bytes) -> impl Iterator<Item = RecordBatch<'_>> {
+    let mut rest = &chunk[..];
     std::iter::from_fn(move || {
         let (batch, remaining) = RecordBatch::read_first(rest).ok()?;
         rest = remaining;
@@ -64,28 +64,30 @@ pub(super) fn batches(piece: &Bytes) -> impl Iterator<Item = RecordBatch<'_>> {
 
 impl Log {
     /// Plans a compaction pass and marks it as running, if the log is dirty enough.
-    pub(super) fn plan(&mut self, now: Timestamp, cause: Cause) -> Option<Plan> {
+    pub(super) fn plan(&mut self, now: Timestamp, trigger: CompactionTrigger) -> Option<Plan> {
         let local = &mut self.local;
         let is_idle = !local.is_closed && local.compacting_until.is_none();
         let config = local.config.compaction.filter(|_| is_idle)?;
         let (start, end) = (local.start(), local.end());
         let first_dirty_offset = local.first_dirty_offset.clamp(start, end);
-        let stable = self.state.latest_offset(IsolationLevel::ReadCommitted);
-        let until = local.first_uncleanable_offset(config, first_dirty_offset, stable, now)?;
-        let is_due =
-            cause != Cause::Schedule || local.is_due(config, start, first_dirty_offset, until, now);
+        let last_stable_offset = self.state.latest_offset(IsolationLevel::ReadCommitted);
+        let until =
+            local.first_uncleanable_offset(config, first_dirty_offset, last_stable_offset, now)?;
+        let is_due = trigger != CompactionTrigger::Schedule
+            || local.is_due(config, start, first_dirty_offset, until, now);
         if until <= first_dirty_offset || !is_due {
             return None;
         }
         local.compacting_until = Some(until);
         Some(Plan {
-            until,
+            first_uncleanable_offset: until,
             first_dirty_offset,
             groups: local.groups(until),
             aborted: self.state.aborted_between(start, until),
             config,
             // A lagging replica must still find the tombstones and markers.
-            keeps_tombstones: cause != Cause::OutOfSpace || local.resources.is_replicated,
+            keeps_tombstones: trigger != CompactionTrigger::OutOfSpace
+                || local.resources.is_replicated,
             files: local.files.clone(),
             offset_map_bytes: local.resources.compaction_bytes,
             codec_bytes: local.resources.codec_bytes,
@@ -124,18 +126,19 @@ impl LocalLog {
         until: i64,
         now: Timestamp,
     ) -> bool {
-        let dirty = self.batches.size_within(from..until) as f64;
-        let all = self.batches.size_within(start..until) as f64;
+        let dirty_bytes = self.batches.size_within(from..until) as f64;
+        let total_bytes = self.batches.size_within(start..until) as f64;
         let first = self.batches.timestamp_at(from).filter(|first| *first > 0);
         let age = first.map_or(0, |first| now.as_millis().saturating_sub(first));
-        dirty > 0.0 && (dirty / all > config.min_dirty_ratio || age > config.max_lag_ms)
+        dirty_bytes > 0.0
+            && (dirty_bytes / total_bytes > config.min_dirty_ratio || age > config.max_lag_ms)
     }
 
     /// Groups consecutive segments that fit into one segment. Kafka: `groupSegmentsBySize`.
     fn groups(&self, until: i64) -> Vec<SegmentGroup> {
         let mut groups: Vec<SegmentGroup> = Vec::new();
         for (segment, end) in self.segments.inactive_until(until) {
-            let Slice { pieces, size: bytes, .. } =
+            let Slice { chunks, size: bytes, .. } =
                 self.batches.read(segment, end, usize::MAX, false);
             // Kafka's index has 32 bits for an offset within its segment.
             let fits = |group: &SegmentGroup| {
@@ -146,9 +149,9 @@ impl LocalLog {
                     group.segments.push(segment);
                     group.end = end;
                     group.bytes += bytes;
-                    group.pieces.extend(pieces);
+                    group.chunks.extend(chunks);
                 }
-                _ => groups.push(SegmentGroup { segments: vec![segment], end, bytes, pieces }),
+                _ => groups.push(SegmentGroup { segments: vec![segment], end, bytes, chunks }),
             }
         }
         groups

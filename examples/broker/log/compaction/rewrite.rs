@@ -17,12 +17,16 @@ pub(super) fn delete_horizon(batch: &[u8]) -> Option<i64> {
 
 /// Returns the batch without its records.
 pub(super) fn without_records(batch: &[u8]) -> Vec<u8> {
-    let mut emptied = batch.get(..batch_fields::RECORDS).unwrap_or_default().to_vec();
-    batch_fields::set_attributes(&mut emptied, batch_fields::COMPRESSION | DELETE_HORIZON_FLAG, 0);
-    batch_fields::BASE_TIMESTAMP.set(&mut emptied, NO_TIMESTAMP.to_be_bytes());
-    batch_fields::COUNT.set(&mut emptied, 0_i32.to_be_bytes());
-    batch_fields::set_length_and_crc(&mut emptied);
-    emptied
+    let mut empty_batch = batch.get(..batch_fields::HEADER_BYTES).unwrap_or_default().to_vec();
+    batch_fields::set_attributes(
+        &mut empty_batch,
+        batch_fields::COMPRESSION_MASK | DELETE_HORIZON_FLAG,
+        0,
+    );
+    batch_fields::BASE_TIMESTAMP.set(&mut empty_batch, NO_TIMESTAMP.to_be_bytes());
+    batch_fields::RECORD_COUNT.set(&mut empty_batch, 0_i32.to_be_bytes());
+    batch_fields::set_length_and_crc(&mut empty_batch);
+    empty_batch
 }
 
 /// Re-encodes the batch with its retained records, of which there must be at least one. Sets the
@@ -34,13 +38,18 @@ pub(super) fn with_records(
     limit: usize,
 ) -> io::Result<Vec<u8>> {
     let header = batch.header();
-    let base = horizon.unwrap_or_else(|| header.base_timestamp.as_millis());
-    let (mut count, mut largest) = (0_i32, NO_TIMESTAMP);
+    let base_timestamp = horizon.unwrap_or_else(|| header.base_timestamp.as_millis());
+    let (mut count, mut max_timestamp) = (0_i32, NO_TIMESTAMP);
     let mut bytes = records::rewrite(batch, header.compression, limit, |record, out| {
         if should_retain(record) {
             let timestamp = record.timestamp.as_millis();
-            records::put(out, record, timestamp.wrapping_sub(base), record.offset_delta);
-            (count, largest) = (count + 1, largest.max(timestamp));
+            records::put_record(
+                out,
+                record,
+                timestamp.wrapping_sub(base_timestamp),
+                record.offset_delta,
+            );
+            (count, max_timestamp) = (count + 1, max_timestamp.max(timestamp));
         }
     })?;
     if let Some(horizon) = horizon {
@@ -48,9 +57,9 @@ pub(super) fn with_records(
         batch_fields::BASE_TIMESTAMP.set(&mut bytes, horizon.to_be_bytes());
     }
     if header.timestamp_type == TimestampType::CreateTime {
-        batch_fields::MAX_TIMESTAMP.set(&mut bytes, largest.to_be_bytes());
+        batch_fields::MAX_TIMESTAMP.set(&mut bytes, max_timestamp.to_be_bytes());
     }
-    batch_fields::COUNT.set(&mut bytes, count.to_be_bytes());
+    batch_fields::RECORD_COUNT.set(&mut bytes, count.to_be_bytes());
     batch_fields::set_length_and_crc(&mut bytes);
     Ok(bytes)
 }

@@ -312,8 +312,13 @@ fn a_batch_whose_keys_overflow_the_offset_map_takes_several_passes() {
 #[test]
 fn records_without_timestamps_expire_by_segment_modification_time() {
     let mut fixture = Fixture::new(config(true), false, "producer");
-    lock(&fixture.log).produce(&client::batch(&[-1], 1).unwrap(), fixture.time()).unwrap();
-    for (wait, start) in [(RETENTION_MS, 0), (1, 1)] {
+    // Each batch fills a segment. Only the last has a timestamp.
+    for timestamp in [-1, -1, fixture.now + 30] {
+        fixture.now += 10;
+        let records = client::batch(&[timestamp], 300).unwrap();
+        lock(&fixture.log).produce(&records, fixture.time()).unwrap();
+    }
+    for (wait, start) in [(RETENTION_MS - 20, 0), (1, 1), (9, 1), (1, 2), (9, 2), (1, 3)] {
         fixture.now += wait;
         lock(&fixture.log).enforce_retention(fixture.time()).unwrap();
         assert_eq!(lock(&fixture.log).start(), start);

@@ -35,7 +35,7 @@ impl Model {
     fn next(&mut self) -> (Bytes, BatchHeader) {
         let timestamp = i64::try_from(self.below(1_000)).unwrap();
         let records = i32::try_from(self.below(5)).unwrap();
-        // Mostly small batches, and occasionally one that fills a piece.
+        // Mostly small batches, and occasionally one that fills a chunk.
         let size = if self.below(50) == 0 { 70_000 } else { 1 + self.below(3_000) };
         let marker = EndMarker {
             kind: MarkerKind::Commit,
@@ -87,9 +87,9 @@ fn assert_equal(batches: &Batches, model: &mut Model) {
     let (max, min_one_batch) = (model.below(200_000), model.below(2) == 0);
     let slice = batches.read(offset, until, max, min_one_batch);
     let (bytes, end) = model.read(offset, until, max, min_one_batch);
-    assert_eq!(slice.pieces.concat(), bytes, "from {offset} until {until}, {max} bytes");
+    assert_eq!(slice.chunks.concat(), bytes, "from {offset} until {until}, {max} bytes");
     assert_eq!((slice.size, slice.end), (bytes.len(), end));
-    assert!(slice.pieces.iter().all(|piece| !piece.is_empty()));
+    assert!(slice.chunks.iter().all(|chunk| !chunk.is_empty()));
 
     let timestamp = i64::try_from(model.below(1_100)).unwrap();
     let found = model.batches.iter().position(|batch| batch.timestamp >= timestamp);
@@ -140,9 +140,9 @@ fn reads_match_the_model() {
     }
 }
 
-/// A read of many small batches returns few pieces, so sending them takes few system calls.
+/// A read of many small batches returns few chunks, so sending them takes few system calls.
 #[test]
-fn small_batches_are_concatenated_into_large_pieces() {
+fn small_batches_are_concatenated_into_large_chunks() {
     let mut batches = Batches::new(0, &Arc::new(Budget::new(usize::MAX)));
     let mut model = Model { random: Pcg32::new(0, 0), batches: Vec::new(), end: 0 };
     let (_, mut header) = model.next();
@@ -154,7 +154,7 @@ fn small_batches_are_concatenated_into_large_pieces() {
     let slice = batches.read(0, batches.end(), usize::MAX, true);
     let expected = count * 100 / (64 << 10) + 1;
     // The trailing batches are too few to be concatenated.
-    let large = slice.pieces.iter().filter(|piece| piece.len() > 100).count();
+    let large = slice.chunks.iter().filter(|chunk| chunk.len() > 100).count();
     assert!((expected - 1..=expected).contains(&large), "{large} pieces");
-    assert!(slice.pieces.len() - large < (64 << 10) / 100 + 1);
+    assert!(slice.chunks.len() - large < (64 << 10) / 100 + 1);
 }

@@ -59,7 +59,7 @@ impl Fixture {
     fn assert_intact(&self, opened: &Log, what: &str) {
         assert_eq!(observed(opened), observed(&self.log), "{what}");
         let bytes =
-            |log: &Log| log.local.batches.read(0, i64::MAX, usize::MAX, true).pieces.concat();
+            |log: &Log| log.local.batches.read(0, i64::MAX, usize::MAX, true).chunks.concat();
         assert!(bytes(opened) == bytes(&self.log), "{what}");
     }
 }

@@ -120,8 +120,8 @@ fn recovery_restores_the_log_after_every_append() {
         let mut writers = writers(seed);
         for step in 0..STEPS {
             writers.step(&mut log);
-            let image = directory.crash(&format!("image-{seed}")).unwrap();
-            let (opened, recovered) = open(&image, &config);
+            let crashed_copy = directory.crash(&format!("image-{seed}")).unwrap();
+            let (opened, recovered) = open(&crashed_copy, &config);
             assert_eq!(observed(&opened), observed(&log), "seed {seed}, step {step}");
             assert_windows(&opened, &log);
             if let Some(snapshot) = oldest_snapshot_needed(&log) {
@@ -179,10 +179,10 @@ fn a_truncated_last_segment_keeps_its_complete_batches() {
     let (whole, shortest) =
         (*before.last_key_value().unwrap().0, *before.first_key_value().unwrap().0);
     for len in shortest..=whole {
-        let image = directory.crash("cut-image").unwrap();
-        let last = image.files("log").unwrap().pop().unwrap();
+        let crashed_copy = directory.crash("cut-image").unwrap();
+        let last = crashed_copy.files("log").unwrap().pop().unwrap();
         OpenOptions::new().write(true).open(last).unwrap().set_len(len).unwrap();
-        let (opened, recovered) = open(&image, &config);
+        let (opened, recovered) = open(&crashed_copy, &config);
         let (bytes, expected) = before.range(..=len).next_back().unwrap();
         assert_eq!(observed(&opened), *expected, "{len} bytes");
         assert_eq!(recovered.truncated_bytes as u64, len - bytes);
@@ -210,8 +210,8 @@ fn retention_deletes_files_and_recovery_restores_the_log_start_offset() {
     let mut writers = writers(2);
     for step in 0..STEPS {
         writers.step(&mut log);
-        let image = directory.crash("retention-image").unwrap();
-        let (opened, _) = open(&image, &config);
+        let crashed_copy = directory.crash("retention-image").unwrap();
+        let (opened, _) = open(&crashed_copy, &config);
         assert_eq!(aborted_batches(&opened), aborted_batches(&log), "step {step}");
         let (opened, original) = (observed(&opened), observed(&log));
         assert_eq!((opened.start, opened.end), (original.start, original.end), "step {step}");

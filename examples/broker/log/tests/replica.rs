@@ -35,7 +35,7 @@ fn write_log(directory: &Directory, seed: u64, steps: i32) -> Log {
 }
 
 fn bytes(log: &Log) -> Vec<u8> {
-    log.read(0..i64::MAX, usize::MAX, true).pieces.concat()
+    log.read(0..i64::MAX, usize::MAX, true).chunks.concat()
 }
 
 fn assert_same(found: &Log, expected: &Log, what: &str) {
@@ -84,13 +84,13 @@ fn a_crash_in_a_truncation_leaves_a_prefix_of_the_log() {
     let whole = write_log(&directory, 1, 40);
     let end = whole.local.batches.end_below(whole.end() / 3);
     for operations in 0.. {
-        let image = directory.crash("truncation-crash-image").unwrap();
-        let mut log = open(&image);
+        let crashed_copy = directory.crash("truncation-crash-image").unwrap();
+        let mut log = open(&crashed_copy);
         injection::crash_after(operations);
         let truncated = truncate(&mut log, end);
         let has_crashed = injection::is_failing();
         injection::clear();
-        let opened = open(&image);
+        let opened = open(&crashed_copy);
         assert!(opened.end() >= end && bytes(&whole).starts_with(&bytes(&opened)), "{operations}");
         assert!(truncated.is_err() || opened.end() == end);
         if !has_crashed {
@@ -120,12 +120,12 @@ fn recovery_drops_all_state_beyond_a_lost_tail() {
     let directory = Directory::new("lost-tail").unwrap();
     write_log(&directory, 1, 40);
     for steps in 0..40 {
-        let (image, short) = (
+        let (crashed_copy, short) = (
             directory.crash("lost-tail-image").unwrap(),
             Directory::new("lost-tail-short").unwrap(),
         );
         let expected = write_log(&short, 1, steps);
-        let (segments, lengths) = (image.files("log").unwrap(), files(&short, "log"));
+        let (segments, lengths) = (crashed_copy.files("log").unwrap(), files(&short, "log"));
         let (cut, length) = (lengths.len().saturating_sub(1), lengths.last().map_or(0, Vec::len));
         let file = OpenOptions::new().write(true).open(&segments[cut]).unwrap();
         let is_whole = file.metadata().unwrap().len() == length as u64;
@@ -134,11 +134,12 @@ fn recovery_drops_all_state_beyond_a_lost_tail() {
             segments[cut + 1..].iter().for_each(|path| fs::remove_file(path).unwrap());
         }
         for _ in 0..2 {
-            assert_same(&open(&image), &expected, &format!("{steps} steps"));
+            assert_same(&open(&crashed_copy), &expected, &format!("{steps} steps"));
         }
-        assert!(snapshots_end_at(&image, expected.end()));
-        assert_eq!(files(&image, "txnindex"), files(&short, "txnindex"));
-        let epochs = fs::read_to_string(image.path().join("leader-epoch-checkpoint")).unwrap();
+        assert!(snapshots_end_at(&crashed_copy, expected.end()));
+        assert_eq!(files(&crashed_copy, "txnindex"), files(&short, "txnindex"));
+        let epochs =
+            fs::read_to_string(crashed_copy.path().join("leader-epoch-checkpoint")).unwrap();
         assert!(
             steps == 0 || epochs.lines().count() == 2 + expected.leader_epochs().entries().len()
         );
@@ -167,15 +168,16 @@ fn an_unclean_replica_ends_at_the_first_batch_with_lost_bytes() {
         if size == 0 {
             continue;
         }
-        let (image, segments) = (directory.crash("zeroed-image").unwrap(), files(&longer, "log"));
-        let path = image.files("log").unwrap().swap_remove(segments.len() - 1);
+        let (crashed_copy, segments) =
+            (directory.crash("zeroed-image").unwrap(), files(&longer, "log"));
+        let path = crashed_copy.files("log").unwrap().swap_remove(segments.len() - 1);
         let (mut content, start) =
             (fs::read(&path).unwrap(), segments.last().unwrap().len() - size);
         // Zero the base offset or the CRC.
         content[start..][if steps % 2 == 0 { 0..8 } else { 17..21 }].fill(0);
         fs::write(&path, content).unwrap();
-        assert_same(&open_unclean(&image), &expected, &format!("{steps} steps"));
-        assert_same(&open(&image), &expected, &format!("{steps} steps, again"));
+        assert_same(&open_unclean(&crashed_copy), &expected, &format!("{steps} steps"));
+        assert_same(&open(&crashed_copy), &expected, &format!("{steps} steps, again"));
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::{LocalController, NODE_ID};
 use crate::api_error::ApiError;
-use crate::config::alter::Change;
+use crate::config::alter::AlterConfigOp;
 use crate::config::definitions::{DEFINITIONS, Definition};
 use crate::config::resource::{BROKER, GROUP, TOPIC, check_broker, group_configs};
 use crate::config::{ConfigOverrides, TopicConfig, group};
@@ -134,10 +134,10 @@ fn apply_changes(
     for (name, operation, value) in &resource.changes {
         let value = value.as_deref().unwrap_or_default().to_owned();
         let change = match *operation {
-            SET => Change::Set(value),
-            DELETE => Change::Delete,
-            APPEND => Change::Append(value),
-            SUBTRACT => Change::Subtract(value),
+            SET => AlterConfigOp::Set(value),
+            DELETE => AlterConfigOp::Delete,
+            APPEND => AlterConfigOp::Append(value),
+            SUBTRACT => AlterConfigOp::Subtract(value),
             other => {
                 let message = format_args!("Unknown operations type {other}");
                 return Err(ApiError::of(ErrorCode::InvalidRequest, &message));

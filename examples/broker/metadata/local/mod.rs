@@ -8,7 +8,7 @@ pub(crate) mod topics;
 
 use super::{Journal, Publisher};
 use crate::api_error::ApiError;
-use crate::config::{self, ConfigOverrides, Defaults, TopicConfig, overrides_in};
+use crate::config::{self, BrokerDefaults, ConfigOverrides, TopicConfig, overrides_in};
 use crate::internal::is_internal;
 use crate::random::SystemRandom;
 use crate::storage::StoredTopic;
@@ -105,7 +105,7 @@ impl LocalController {
     }
 
     /// The default configs of topics and groups.
-    pub(crate) fn defaults(&self) -> &Defaults {
+    pub(crate) fn defaults(&self) -> &BrokerDefaults {
         &self.publisher.defaults
     }
 

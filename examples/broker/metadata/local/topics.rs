@@ -9,7 +9,7 @@ use kafka_protocol::messages::create_topics_request::CreatableTopic;
 
 /// The partition count that selects the broker's default. It is accepted in every version, since
 /// kafkajs sends it in version 3.
-pub(crate) const DEFAULT: i32 = -1;
+pub(crate) const USE_DEFAULT_PARTITIONS: i32 = -1;
 
 /// Creates a topic. Returns its id, its partition count and its configs.
 pub(crate) fn create(
@@ -88,7 +88,7 @@ fn partitions(local: &LocalController, requested: &CreatableTopic) -> Result<i32
         }
     }
     match requested.num_partitions {
-        DEFAULT => Ok(local.default_partitions),
+        USE_DEFAULT_PARTITIONS => Ok(local.default_partitions),
         partitions @ 1.. => Ok(partitions),
         _ => {
             let message = "Number of partitions was set to an invalid non-positive value.";
@@ -105,7 +105,7 @@ fn validate_assignment(requested: &CreatableTopic) -> Result<i32, ApiError> {
         let message = "A manual partition assignment was specified, but replication factor was not set to -1.";
         return reject(ErrorCode::InvalidRequest, message);
     }
-    if requested.num_partitions != DEFAULT {
+    if requested.num_partitions != USE_DEFAULT_PARTITIONS {
         let message =
             "A manual partition assignment was specified, but numPartitions was not set to -1.";
         return reject(ErrorCode::InvalidRequest, message);

@@ -22,7 +22,7 @@ pub(super) struct Consumer {
     group: &'static str,
     pub(super) id: StrBytes,
     pub(super) epoch: i32,
-    owned: Vec<TopicPartitions>,
+    owned_partitions: Vec<TopicPartitions>,
 }
 
 impl Consumer {
@@ -33,7 +33,7 @@ impl Consumer {
     ) -> Result<Self, Failure> {
         let client = Client::connect(address).await?;
         let id = StrBytes::from_static_str(id);
-        Ok(Self { client, version: 1, group, id, epoch: 0, owned: Vec::new() })
+        Ok(Self { client, version: 1, group, id, epoch: 0, owned_partitions: Vec::new() })
     }
 
     /// Connects to another broker.
@@ -43,8 +43,8 @@ impl Consumer {
     }
 
     /// The number of owned partitions.
-    pub(super) fn count(&self) -> usize {
-        self.owned.iter().map(|topic| topic.partitions.len()).sum()
+    pub(super) fn partition_count(&self) -> usize {
+        self.owned_partitions.iter().map(|topic| topic.partitions.len()).sum()
     }
 
     fn request(&self) -> ConsumerGroupHeartbeatRequest {
@@ -77,7 +77,7 @@ impl Consumer {
 
     /// Sends a heartbeat with its owned partitions.
     pub(super) async fn heartbeat(&mut self) -> Result<i16, Failure> {
-        self.send(self.request().with_topic_partitions(Some(self.owned.clone()))).await
+        self.send(self.request().with_topic_partitions(Some(self.owned_partitions.clone()))).await
     }
 
     pub(super) async fn leave(&mut self) -> Result<i16, Failure> {
@@ -96,7 +96,7 @@ impl Consumer {
                         .with_topic_id(topic.topic_id)
                         .with_partitions(topic.partitions)
                 });
-                self.owned = topics.collect();
+                self.owned_partitions = topics.collect();
             }
         }
         Ok(response.error_code)
@@ -124,15 +124,15 @@ impl Consumer {
         let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
         let committed = partitions.next().ok_or("no partition")?.error_code;
 
-        let wanted = OffsetFetchRequestTopics::default()
+        let requested = OffsetFetchRequestTopics::default()
             .with_name(topic.name.clone().into())
             .with_partition_indexes(vec![0]);
-        let wanted = OffsetFetchRequestGroup::default()
+        let requested = OffsetFetchRequestGroup::default()
             .with_group_id(group.into())
             .with_member_id(Some(id))
             .with_member_epoch(epoch)
-            .with_topics(Some(vec![wanted]));
-        let read = OffsetFetchRequest::default().with_groups(vec![wanted]);
+            .with_topics(Some(vec![requested]));
+        let read = OffsetFetchRequest::default().with_groups(vec![requested]);
         let response = self.client.call(9, &read).await?;
         let read = response.groups.first().ok_or("no group")?.error_code;
         Ok((committed, read))

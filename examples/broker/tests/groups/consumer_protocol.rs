@@ -20,10 +20,14 @@ pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
     let mut one = Consumer::connect(test_broker.address, "next", "one").await?;
     let mut other = Consumer::connect(test_broker.address, "next", "other").await?;
     one.join(&["assigned", "later"]).await?;
-    checks.equal(one.count(), 4, "the first member is assigned everything");
+    checks.equal(one.partition_count(), 4, "the first member is assigned everything");
     other.join(&["assigned", "later"]).await?;
     reconcile([&mut one, &mut other], |counts| counts == [2, 2]).await?;
-    checks.equal((one.count(), other.count()), (2, 2), "two members have two partitions each");
+    checks.equal(
+        (one.partition_count(), other.partition_count()),
+        (2, 2),
+        "two members have two partitions each",
+    );
 
     topic_changes(checks, test_broker, &mut client, &topic, [&mut one, &mut other]).await?;
     describe_and_list(checks, &mut client).await?;
@@ -33,24 +37,24 @@ pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
     checks.equal(classic.join().await?.error_code, 23, "a classic member cannot join: 23");
     checks.equal(other.leave().await?, 0, "a member leaves");
     reconcile([&mut one], |counts| counts == [9]).await?;
-    checks.equal(one.count(), 9, "the remaining member gets all partitions");
+    checks.equal(one.partition_count(), 9, "the remaining member gets all partitions");
     checks.equal(one.leave().await?, 0, "the last member leaves");
     checks.equal(one.heartbeat().await?, 25, "a heartbeat after leaving gets UNKNOWN_MEMBER_ID");
     regexes(checks, test_broker, &mut client).await
 }
 
-/// Sends heartbeats until the members' partition counts satisfy `is_wanted` and their epochs are
+/// Sends heartbeats until the members' partition counts satisfy `is_expected` and their epochs are
 /// equal. The broker computes at most one assignment a second. On timeout this returns `Ok`, and
 /// the caller's next check fails.
 pub(super) async fn reconcile<const N: usize>(
     mut members: [&mut Consumer; N],
-    is_wanted: impl Fn([usize; N]) -> bool,
+    is_expected: impl Fn([usize; N]) -> bool,
 ) -> Result<(), Failure> {
     for _ in 0..400 {
         heartbeat(&mut members).await?;
         let epochs = members.each_ref().map(|member| member.epoch);
-        let counts = members.each_ref().map(|member| member.count());
-        if is_wanted(counts) && epochs.iter().all(|epoch| Some(epoch) == epochs.first()) {
+        let counts = members.each_ref().map(|member| member.partition_count());
+        if is_expected(counts) && epochs.iter().all(|epoch| Some(epoch) == epochs.first()) {
             break;
         }
         sleep(Duration::from_millis(25)).await;
@@ -106,42 +110,49 @@ async fn topic_changes(
     let before = counts();
     client.create("unrelated", 1).await?;
     heartbeat(&mut members).await?;
-    let now = counts();
+    let after = counts();
     checks.equal(
-        (now.epochs, now.comparisons),
+        (after.epochs, after.comparisons),
         (before.epochs, before.comparisons),
         "a topic without subscribers triggers no metadata comparison",
     );
     test_broker
         .broker
-        .source
+        .metadata_source
         .local()
         .unwrap()
         .bump_partition_epochs(topic.id)
         .map_err(ErrorCode::name)?;
     heartbeat(&mut members).await?;
-    let now = counts();
+    let after = counts();
     checks.equal(
-        (now.epochs, now.comparisons),
+        (after.epochs, after.comparisons),
         (before.epochs, before.comparisons),
         "a partition epoch bump with the same replicas triggers no comparison",
     );
 
-    let wanted = CreatePartitionsTopic::default()
+    let requested = CreatePartitionsTopic::default()
         .with_name(topic.name.clone().into())
         .with_count(6)
         .with_assignments(None);
-    let request = CreatePartitionsRequest::default().with_topics(vec![wanted]);
+    let request = CreatePartitionsRequest::default().with_topics(vec![requested]);
     client.call(3, &request).await?;
     let [one, other] = members;
     reconcile([&mut *one, &mut *other], |counts| counts == [3, 3]).await?;
-    checks.equal((one.count(), other.count()), (3, 3), "new partitions are assigned");
+    checks.equal(
+        (one.partition_count(), other.partition_count()),
+        (3, 3),
+        "new partitions are assigned",
+    );
     checks.equal(counts().epochs, before.epochs + 1, "the group epoch is bumped once");
 
     client.create("later", 3).await?;
     reconcile([&mut *one, &mut *other], |[one, other]| one.max(other) == 5 && one + other == 9)
         .await?;
-    let shares = (one.count().max(other.count()), one.count() + other.count());
+    let shares = (
+        one.partition_count().max(other.partition_count()),
+        one.partition_count() + other.partition_count(),
+    );
     checks.equal(shares, (5, 9), "a subscribed topic is assigned once it is created");
     checks.equal(counts().epochs, before.epochs + 2, "the group epoch is bumped once more");
     checks.equal(one.epoch, other.epoch, "both members have the same epoch");
@@ -202,7 +213,7 @@ async fn regexes(
     checks.equal(member.join_matching("regex-(").await?, 128, "an invalid regex is rejected: 128");
     checks.equal(member.join_matching("regex-.*").await?, 0, "a valid regex is accepted");
     reconcile([&mut member], |counts| counts == [4]).await?;
-    checks.equal(member.count(), 4, "and its topics are assigned");
+    checks.equal(member.partition_count(), 4, "and its topics are assigned");
     member.leave().await?;
     Ok(())
 }

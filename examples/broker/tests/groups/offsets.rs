@@ -15,28 +15,28 @@ use kafka_protocol::protocol::StrBytes;
 const GROUP: &str = "committing";
 
 /// Partition, offset and error.
-type Read = Vec<(i32, i64, i16)>;
+type FetchedOffsets = Vec<(i32, i64, i16)>;
 
 pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Failure> {
     let mut client = Client::connect(test_broker.address).await?;
     let topic = client.create("committed", 2).await?;
     for version in 2..=9 {
         let offset = i64::from(version);
-        let committed = commit(&mut client, version, &commit_of(&topic, offset)).await?;
+        let committed = commit(&mut client, version, &commit_request(&topic, offset)).await?;
         checks.equal(
             committed,
             vec![0, 12, 3],
             format_args!("OffsetCommit {version} without members: stored, too long, no partition"),
         );
-        let read = read(&mut client, 9, Some(&topic)).await?;
+        let fetched = fetch_offsets(&mut client, 9, Some(&topic)).await?;
         checks.equal(
-            read,
+            fetched,
             vec![(0, offset, 0), (1, -1, 0)],
             "OffsetFetch returns the committed offset",
         );
     }
     for version in 1..=9 {
-        let some = read(&mut client, version, Some(&topic)).await?;
+        let some = fetch_offsets(&mut client, version, Some(&topic)).await?;
         checks.equal(
             some,
             vec![(0, 9, 0), (1, -1, 0)],
@@ -44,7 +44,7 @@ pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
         );
     }
     for version in 2..=9 {
-        let all = read(&mut client, version, None).await?;
+        let all = fetch_offsets(&mut client, version, None).await?;
         checks.equal(
             all,
             vec![(0, 9, 0)],
@@ -55,7 +55,11 @@ pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
 
     let delete = DeleteTopicsRequest::default().with_topic_names(vec![topic.name.clone().into()]);
     client.call(5, &delete).await?;
-    checks.equal(read(&mut client, 9, None).await?, vec![], "offsets are deleted with their topic");
+    checks.equal(
+        fetch_offsets(&mut client, 9, None).await?,
+        vec![],
+        "offsets are deleted with their topic",
+    );
     Ok(())
 }
 
@@ -67,7 +71,7 @@ async fn members(
 ) -> Result<(), Failure> {
     let mut member = Member::connect(test_broker.address, GROUP).await?;
     member.join().await?;
-    let request = commit_of(topic, 1);
+    let request = commit_request(topic, 1);
     let from_member = request.clone().with_member_id(member.id.clone());
     let first = |codes: Vec<i16>| codes.first().copied();
     for (what, request, code) in [
@@ -94,7 +98,7 @@ async fn members(
 }
 
 /// Builds a commit for three partitions: one valid, one with oversized metadata, one unknown.
-fn commit_of(topic: &TestTopic, offset: i64) -> OffsetCommitRequest {
+fn commit_request(topic: &TestTopic, offset: i64) -> OffsetCommitRequest {
     let partition = |index| {
         OffsetCommitRequestPartition::default()
             .with_partition_index(index)
@@ -125,34 +129,35 @@ async fn commit(
 
 /// Fetches the committed offsets of two partitions, one of them requested twice. Without `topic`,
 /// fetches all offsets of the group.
-async fn read(
+async fn fetch_offsets(
     client: &mut Client,
     version: i16,
     topic: Option<&TestTopic>,
-) -> Result<Read, Failure> {
+) -> Result<FetchedOffsets, Failure> {
     let group = StrBytes::from_static_str(GROUP);
     let indexes = vec![0, 1, 0];
     if version < 8 {
         let topics = topic.map(|topic| {
-            let wanted = OffsetFetchRequestTopic::default().with_name(topic.name.clone().into());
-            vec![wanted.with_partition_indexes(indexes)]
+            let requested = OffsetFetchRequestTopic::default().with_name(topic.name.clone().into());
+            vec![requested.with_partition_indexes(indexes)]
         });
         let request = OffsetFetchRequest::default().with_group_id(group.into()).with_topics(topics);
         let response = client.call(version, &request).await?;
         let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
-        let read =
+        let fetched =
             partitions.map(|one| (one.partition_index, one.committed_offset, one.error_code));
-        return Ok(read.collect());
+        return Ok(fetched.collect());
     }
     let topics = topic.map(|topic| {
-        let wanted = OffsetFetchRequestTopics::default().with_name(topic.name.clone().into());
-        vec![wanted.with_partition_indexes(indexes)]
+        let requested = OffsetFetchRequestTopics::default().with_name(topic.name.clone().into());
+        vec![requested.with_partition_indexes(indexes)]
     });
-    let wanted = OffsetFetchRequestGroup::default().with_group_id(group.into()).with_topics(topics);
-    let request = OffsetFetchRequest::default().with_groups(vec![wanted.clone(), wanted]);
+    let requested =
+        OffsetFetchRequestGroup::default().with_group_id(group.into()).with_topics(topics);
+    let request = OffsetFetchRequest::default().with_groups(vec![requested.clone(), requested]);
     let response = client.call(version, &request).await?;
     let topics = response.groups.iter().flat_map(|group| &group.topics);
     let partitions = topics.flat_map(|topic| &topic.partitions);
-    let read = partitions.map(|one| (one.partition_index, one.committed_offset, one.error_code));
-    Ok(read.collect())
+    let fetched = partitions.map(|one| (one.partition_index, one.committed_offset, one.error_code));
+    Ok(fetched.collect())
 }

@@ -23,7 +23,7 @@ use tokio::task::JoinHandle;
 /// A group whose offsets are committed in transactions.
 const TXN_GROUP: &str = "paying";
 const MINUTE_MS: i32 = 60_000;
-const UNSTABLE: i16 = ErrorCode::UnstableOffsetCommit.code();
+const UNSTABLE_OFFSET_COMMIT: i16 = ErrorCode::UnstableOffsetCommit.code();
 /// The offset and error code of a partition without a committed offset.
 const NO_OFFSET: (i64, i16) = (-1, 0);
 
@@ -51,11 +51,11 @@ pub(super) async fn check(checks: &mut Checks) -> Result<(), Failure> {
         "OffsetFetch does not return the pending offset",
     );
     let (_, error) = fetch_offset(&mut client, TXN_GROUP, &topic, true).await?;
-    checks.equal(error, UNSTABLE, "require_stable gets UNSTABLE_OFFSET_COMMIT");
+    checks.equal(error, UNSTABLE_OFFSET_COMMIT, "require_stable gets UNSTABLE_OFFSET_COMMIT");
 
-    let open = directory.crash("groups-open")?;
+    let open_txn_copy = directory.crash("groups-open")?;
     server.abort();
-    let (test_broker, server) = start(&open).await?;
+    let (test_broker, server) = start(&open_txn_copy).await?;
     let mut client = Client::connect(test_broker.address).await?;
     classic.client = Client::connect(test_broker.address).await?;
     checks.equal(classic.heartbeat().await?, 0, "a classic member survives a crash");
@@ -63,7 +63,7 @@ pub(super) async fn check(checks: &mut Checks) -> Result<(), Failure> {
     consumer.reconnect(test_broker.address).await?;
     checks.equal(consumer.heartbeat().await?, 0, "a KIP-848 member survives a crash");
     checks.equal(
-        (consumer.epoch, consumer.count()),
+        (consumer.epoch, consumer.partition_count()),
         (epoch, 2),
         "it keeps its epoch and assignment",
     );
@@ -80,9 +80,9 @@ pub(super) async fn check(checks: &mut Checks) -> Result<(), Failure> {
     let mut producer = producer.with_transaction_v2();
     producer.commit_offset(TXN_GROUP, &topic, 9).await?;
     checks.equal(producer.end(false).await?, 0, "the next transaction is aborted");
-    let ended = open.crash("groups-ended")?;
+    let ended_txn_copy = open_txn_copy.crash("groups-ended")?;
     server.abort();
-    let (test_broker, server) = start(&ended).await?;
+    let (test_broker, server) = start(&ended_txn_copy).await?;
     let mut client = Client::connect(test_broker.address).await?;
     let committed = fetch_offset(&mut client, TXN_GROUP, &topic, true).await?;
     checks.equal(committed, (7, 0), "the abort leaves the committed offset unchanged");
@@ -103,12 +103,12 @@ async fn delete_offsets_and_groups(
     topic: &TestTopic,
 ) -> Result<(), Failure> {
     let partition = OffsetDeleteRequestPartition::default();
-    let of_topic = OffsetDeleteRequestTopic::default()
+    let request_topic = OffsetDeleteRequestTopic::default()
         .with_name(topic.name.clone().into())
         .with_partitions(vec![partition]);
     let request = OffsetDeleteRequest::default()
         .with_group_id(StrBytes::from_static_str(TXN_GROUP).into())
-        .with_topics(vec![of_topic]);
+        .with_topics(vec![request_topic]);
     checks.equal(client.call(0, &request).await?.error_code, 0, "an offset is deleted");
     checks.equal(fetch_offset(client, TXN_GROUP, topic, false).await?, NO_OFFSET, "and is gone");
     let names = ["stored-classic", "stored-next", "absent"];
@@ -133,12 +133,12 @@ async fn fetch_offset(
     topic: &TestTopic,
     require_stable: bool,
 ) -> Result<(i64, i16), Failure> {
-    let wanted = OffsetFetchRequestTopics::default()
+    let requested = OffsetFetchRequestTopics::default()
         .with_name(topic.name.clone().into())
         .with_partition_indexes(vec![0]);
     let group = OffsetFetchRequestGroup::default()
         .with_group_id(StrBytes::from_static_str(group).into())
-        .with_topics(Some(vec![wanted]));
+        .with_topics(Some(vec![requested]));
     let request =
         OffsetFetchRequest::default().with_groups(vec![group]).with_require_stable(require_stable);
     let response = client.call(9, &request).await?;

@@ -12,10 +12,10 @@ use bytes::Bytes;
 const MEMBERS: usize = 24;
 const MEGABYTE: usize = 1_000_000;
 /// The initial rebalance delay.
-const DELAY_MS: i32 = 500;
+const REBALANCE_DELAY_MS: i32 = 500;
 
 pub(super) async fn check(checks: &mut Checks) -> Result<(), Failure> {
-    let args = Args { rebalance_delay_ms: DELAY_MS, ..Args::default() };
+    let args = Args { rebalance_delay_ms: REBALANCE_DELAY_MS, ..Args::default() };
     let (test_broker, server) = TestBroker::start(args).await?;
     let mut joining = Vec::new();
     for _ in 0..MEMBERS {

@@ -16,17 +16,18 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 /// The position of the error code in a heartbeat or topology description update response.
-const ERROR_CODE: std::ops::Range<usize> = 9..11;
+const ERROR_CODE_RANGE: std::ops::Range<usize> = 9..11;
 
 pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Failure> {
     let client = &mut Client::connect(test_broker.address).await?;
     client.create("streams-lines", 3).await?;
     let response = call(client, heartbeat("words", 0, 1)).await?;
     checks.that(
-        has(&response, b"Internal topics are missing"),
+        contains(&response, b"Internal topics are missing"),
         "the heartbeat reports the missing changelog topic",
     );
-    until(client, || heartbeat("words", 0, 1), |it| !has(it, b"Internal topics")).await?;
+    repeat_until(client, || heartbeat("words", 0, 1), |it| !contains(it, b"Internal topics"))
+        .await?;
     let topics = test_broker.broker.topics();
     let changelog = topics.by_name("words-changelog").ok_or("there is no changelog")?;
     let policy = changelog.config.overrides().get("cleanup.policy").map(String::as_str);
@@ -37,20 +38,21 @@ pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
         "the broker creates the changelog with its configs",
     );
     let reason = b"; Creation failed: replicated-changelog (";
-    let failed = until(client, || heartbeat("replicated", 0, 3), |it| has(it, reason)).await;
+    let failed =
+        repeat_until(client, || heartbeat("replicated", 0, 3), |it| contains(it, reason)).await;
     checks.that(failed.is_ok(), "an application learns why its changelog is not created");
 
-    let mut push = DescriptionUpdateRequest::default();
-    (push.group_id, push.member_id) = ("words".into(), "member".into());
+    let mut update = DescriptionUpdateRequest::default();
+    (update.group_id, update.member_id) = ("words".into(), "member".into());
     let subtopologies = vec![("described".into(), Vec::new())];
-    push.description = TopologyDescription { subtopologies, global_stores: Vec::new() };
-    let description = push.description.to_bytes();
-    let response = call(client, StreamsRequest::TopologyDescriptionUpdate(push)).await?;
-    checks.equal(response.get(ERROR_CODE), Some(&[0, 0]), "a topology description is stored");
+    update.description = TopologyDescription { subtopologies, global_stores: Vec::new() };
+    let description = update.description.to_bytes();
+    let response = call(client, StreamsRequest::TopologyDescriptionUpdate(update)).await?;
+    checks.equal(response.get(ERROR_CODE_RANGE), Some(&[0, 0]), "a topology description is stored");
     let mut describe = DescribeRequest::default();
     (describe.group_ids, describe.include_topology_description) = (vec!["words".into()], true);
     let response = call(client, StreamsRequest::Describe(describe)).await?;
-    checks.that(has(&response, &description), "and StreamsGroupDescribe returns it");
+    checks.that(contains(&response, &description), "and StreamsGroupDescribe returns it");
 
     let delete = DeleteGroupsRequest::default().with_groups_names(vec![GroupId("words".into())]);
     call(client, heartbeat("words", -1, 1)).await?;
@@ -93,17 +95,17 @@ async fn call(client: &mut Client, request: StreamsRequest) -> Result<Bytes, Fai
     Ok(client.receive().await?.ok_or("the broker has disconnected")?)
 }
 
-/// Repeats a heartbeat until it succeeds and `holds` accepts the response. Topics are created in
-/// the background.
-async fn until(
+/// Repeats a heartbeat until it succeeds and `is_expected` accepts the response. Topics are
+/// created in the background.
+async fn repeat_until(
     client: &mut Client,
     request: impl Fn() -> StreamsRequest,
-    holds: impl Fn(&[u8]) -> bool,
+    is_expected: impl Fn(&[u8]) -> bool,
 ) -> Result<(), Failure> {
     let repeated = async {
         loop {
             let response = call(client, request()).await?;
-            if response.get(ERROR_CODE) == Some(&[0, 0]) && holds(&response) {
+            if response.get(ERROR_CODE_RANGE) == Some(&[0, 0]) && is_expected(&response) {
                 return Ok(());
             }
             sleep(Duration::from_millis(10)).await;
@@ -112,6 +114,6 @@ async fn until(
     timeout(Duration::from_secs(30), repeated).await?
 }
 
-fn has(bytes: &[u8], part: &[u8]) -> bool {
+fn contains(bytes: &[u8], part: &[u8]) -> bool {
     bytes.windows(part.len()).any(|window| window == part)
 }

@@ -68,10 +68,10 @@ async fn every_operation_is_authorized() {
 async fn duplicate_entries_are_described_once() {
     let mut client = start().await;
     let topic = client.create("topic", 1).await.unwrap();
-    let wanted = describe_producers_request::TopicRequest::default()
+    let requested = describe_producers_request::TopicRequest::default()
         .with_name(topic.name.into())
         .with_partition_indexes(vec![0, 0]);
-    let request = DescribeProducersRequest::default().with_topics(vec![wanted; 2]);
+    let request = DescribeProducersRequest::default().with_topics(vec![requested; 2]);
     let response = client.call(0, &request).await.unwrap();
     let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
     assert_eq!(partitions.map(|it| it.error_code).collect::<Vec<_>>(), [0]);
@@ -96,8 +96,8 @@ async fn delete_topics_rejects_a_topic_given_by_both_name_and_id() {
 #[tokio::test]
 async fn invalid_metadata_requests_get_kafkas_errors() {
     let (_, mut client) = start_with(Args { auto_create: false, ..Args::default() }).await;
-    let wanted = MetadataRequestTopic::default().with_name(Some(string("a/b").into()));
-    let request = MetadataRequest::default().with_topics(Some(vec![wanted]));
+    let requested = MetadataRequestTopic::default().with_name(Some(string("a/b").into()));
+    let request = MetadataRequest::default().with_topics(Some(vec![requested]));
     assert_eq!(client.call(12, &request).await.unwrap().topics[0].error_code, 17);
 
     for (endpoint_type, expected) in [(2, 114), (3, 115)] {

@@ -1,6 +1,6 @@
 //! The configs of groups: described, altered, applied and stored.
 
-use super::{join, start, start_with};
+use super::{join, start, start_with, string};
 use crate::args::Args;
 use crate::config::ConfigOverrides;
 use crate::internal::OFFSETS_TOPIC;
@@ -8,12 +8,14 @@ use crate::self_test::client::Client;
 use crate::tests::configs::{alter, describe_config};
 use crate::tests::crash::Directory;
 use kafka_coordination::ErrorCode;
+use kafka_protocol::messages::DescribeConfigsRequest;
+use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 
 const GROUP: i8 = 32;
 const SET: i8 = 0;
 const DELETE: i8 = 1;
 const HEARTBEAT: &str = "consumer.heartbeat.interval.ms";
-const SESSION: &str = "consumer.session.timeout.ms";
+const SESSION_TIMEOUT: &str = "consumer.session.timeout.ms";
 
 /// Sets the heartbeat interval of the group `readers`, or deletes it.
 async fn set_heartbeat(client: &mut Client, value: Option<&'static str>) {
@@ -42,9 +44,26 @@ async fn the_coordinator_applies_the_configs_of_a_group() {
 }
 
 #[tokio::test]
+async fn a_group_lists_all_its_configs_and_an_altered_session_timeout() {
+    let mut client = start().await;
+    let resource = DescribeConfigsResource::default()
+        .with_resource_type(GROUP)
+        .with_resource_name(string("readers"))
+        .with_configuration_keys(None);
+    let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
+    let listed = client.call(4, &request).await.unwrap().results.remove(0);
+    assert_eq!((listed.error_code, listed.configs.len()), (0, 21));
+
+    let change = (SESSION, SET, Some("50000"));
+    assert_eq!(alter(&mut client, 1, (GROUP, "readers"), &[change], false).await.unwrap(), 0);
+    let found = describe_config(&mut client, 4, GROUP, "readers", SESSION).await.unwrap();
+    assert_eq!(found, Some(("50000".to_owned(), 8)));
+}
+
+#[tokio::test]
 async fn a_rejected_or_validate_only_change_has_no_effect() {
     let mut client = start().await;
-    let valid = (SESSION, SET, Some("50000"));
+    let valid = (SESSION_TIMEOUT, SET, Some("50000"));
     for (group, other, validate_only, expected) in [
         ("readers", (HEARTBEAT, SET, Some("4999")), false, 40),
         ("readers", (HEARTBEAT, SET, Some("soon")), false, 40),
@@ -57,7 +76,7 @@ async fn a_rejected_or_validate_only_change_has_no_effect() {
         let error = alter(&mut client, 1, (GROUP, group), &[valid, other], validate_only).await;
         assert_eq!(error.unwrap(), expected, "{other:?}");
     }
-    let found = describe_config(&mut client, 4, GROUP, "readers", SESSION).await.unwrap();
+    let found = describe_config(&mut client, 4, GROUP, "readers", SESSION_TIMEOUT).await.unwrap();
     assert_eq!(found, Some(("45000".to_owned(), 5)));
 }
 
@@ -75,7 +94,7 @@ async fn group_configs_survive_a_restart_and_deletion_of_the_offsets_topic() {
     assert_eq!(heartbeat(&mut client, "readers").await, altered);
 
     let offsets = test_broker.broker.topics().by_name(OFFSETS_TOPIC).unwrap().id;
-    test_broker.broker.source.local().unwrap().delete_topic(offsets).unwrap();
+    test_broker.broker.metadata_source.local().unwrap().delete_topic(offsets).unwrap();
     assert_eq!(heartbeat(&mut client, "readers").await, altered);
 
     set_heartbeat(&mut client, None).await;
@@ -89,11 +108,14 @@ async fn the_total_size_of_group_configs_is_limited_and_deletion_frees_capacity(
     let broker = start_with(Args::default()).await.0.broker;
     let set = |group: usize, configs: &ConfigOverrides| {
         let group_id = format!("{group:030000}");
-        let altered =
-            broker.source.local().unwrap().alter_group_configs(&group_id, |_| Ok(configs.clone()));
+        let altered = broker
+            .metadata_source
+            .local()
+            .unwrap()
+            .alter_group_configs(&group_id, |_| Ok(configs.clone()));
         altered.map_err(|error| error.code)
     };
-    let configs = ConfigOverrides::from([(SESSION.to_owned(), "50000".to_owned())]);
+    let configs = ConfigOverrides::from([(SESSION_TIMEOUT.to_owned(), "50000".to_owned())]);
     let first_rejected = (0..200).find(|group| set(*group, &configs).is_err()).unwrap();
     assert_eq!(set(first_rejected, &configs), Err(ErrorCode::PolicyViolation));
     assert_eq!(set(0, &ConfigOverrides::new()), Ok(()));

@@ -5,7 +5,9 @@ use crate::api::produce::MAX_RECORD_ERRORS;
 use crate::args::Args;
 use crate::internal::{OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC};
 use crate::records::batch_fields;
-use crate::self_test::client::{BatchProducer, Client, TestTopic, batch, batch_of, produce};
+use crate::self_test::client::{
+    BatchProducer, Client, TestTopic, batch, batch_of, encode, produce,
+};
 use crate::self_test::transactional::TransactionalProducer;
 use crate::tests::configs::create_with;
 use bytes::Bytes;
@@ -20,8 +22,10 @@ use kafka_protocol::messages::write_txn_markers_request::{
     WritableTxnMarker, WritableTxnMarkerTopic,
 };
 use kafka_protocol::messages::{
-    DeleteRecordsRequest, ListOffsetsRequest, ProduceRequest, WriteTxnMarkersRequest,
+    DeleteRecordsRequest, ListOffsetsRequest, ListOffsetsResponse, ProduceRequest, ResponseHeader,
+    WriteTxnMarkersRequest,
 };
+use kafka_protocol::protocol::{Decodable, HeaderVersion};
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -65,7 +69,15 @@ async fn list_offsets(
     let topic = ListOffsetsTopic::default().with_name(topic.name.clone().into());
     let request =
         ListOffsetsRequest::default().with_topics(vec![topic.with_partitions(partitions)]);
-    let response = client.call(version, &request.with_replica_id((-1).into())).await.unwrap();
+    // Version 11 has the same fields as version 10, the latest that `kafka-protocol` can encode.
+    let schema = version.min(10);
+    let mut frame = encode(schema, 1, &request.with_replica_id((-1).into())).unwrap();
+    frame[2..4].copy_from_slice(&version.to_be_bytes());
+    client.send(&frame).await.unwrap();
+    let mut reply = client.receive().await.unwrap().unwrap();
+    ResponseHeader::decode(&mut reply, ListOffsetsResponse::header_version(schema)).unwrap();
+    let response = ListOffsetsResponse::decode(&mut reply, schema).unwrap();
+    assert!(reply.is_empty());
     let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
     partitions.map(|it| (it.error_code, it.offset)).collect()
 }
@@ -88,7 +100,7 @@ async fn produce_lists_each_invalid_record() {
     let records = [(&b"a"[..], None), (b"", None), (b"c", None)].into_iter();
     let mut records = encode_records(BatchHeader::new(Timestamp::from_millis(1)), records).unwrap();
     // Change the key length of the second record from 0 to -1 (null).
-    records[batch_fields::RECORDS + 8 + 4] = 1;
+    records[batch_fields::HEADER_BYTES + 8 + 4] = 1;
     batch_fields::set_length_and_crc(&mut records);
     let response = send_one(&mut client, &keyed, records.into()).await;
     assert_eq!(invalid_records(&response), (87, vec![1]));
@@ -157,9 +169,9 @@ async fn only_the_last_entry_of_a_duplicate_partition_is_applied() {
 async fn list_offsets_rejects_what_kafka_rejects() {
     let mut client = start().await;
     let topic = client.create("topic", 2).await.unwrap();
-    // Version 11 has the same fields as version 10, the latest that the test can encode.
-    for (timestamp, first_version) in [(-2, 1), (-3, 7), (-4, 8), (-5, 9), (-6, 11), (-7, 11)] {
-        for version in 1..=10 {
+    // No version supports -7.
+    for (timestamp, first_version) in [(-2, 1), (-3, 7), (-4, 8), (-5, 9), (-6, 11), (-7, 12)] {
+        for version in 1..=11 {
             let found = list_offsets(&mut client, version, &topic, vec![at(timestamp)]).await;
             let expected = if version < first_version { 35 } else { 0 };
             assert_eq!(found[0].0, expected, "timestamp {timestamp}, version {version}");
@@ -168,15 +180,15 @@ async fn list_offsets_rejects_what_kafka_rejects() {
     let repeated = vec![at(-1), at(-1).with_partition_index(1), at(-2)];
     assert_eq!(list_offsets(&mut client, 9, &topic, repeated).await, [(42, -1), (0, 0)]);
     for (epoch, expected) in [(-2, 74), (-1, 0), (0, 0), (1, 75)] {
-        let wanted = vec![at(-1).with_current_leader_epoch(epoch)];
-        assert_eq!(list_offsets(&mut client, 9, &topic, wanted).await[0].0, expected);
+        let requested = vec![at(-1).with_current_leader_epoch(epoch)];
+        assert_eq!(list_offsets(&mut client, 9, &topic, requested).await[0].0, expected);
     }
 }
 
 #[tokio::test]
 async fn a_marker_for_an_unknown_partition_of_the_offsets_topic_is_rejected() {
     let (test_broker, mut client) = start_with(Args::default()).await;
-    test_broker.broker.source.ensure_topic(OFFSETS_TOPIC).unwrap();
+    test_broker.broker.metadata_source.ensure_topic(OFFSETS_TOPIC).unwrap();
     let topic = WritableTxnMarkerTopic::default().with_name(string(OFFSETS_TOPIC).into());
     let topics = vec![topic.with_partition_indexes(vec![7])];
     let markers = vec![WritableTxnMarker::default().with_topics(topics)];

@@ -144,7 +144,9 @@ impl Node {
     }
 
     pub(super) fn quorum(&self) -> &Quorum {
-        let MetadataSource::Quorum(quorum) = &self.broker.source else { panic!("a single node") };
+        let MetadataSource::Quorum(quorum) = &self.broker.metadata_source else {
+            panic!("a single node")
+        };
         quorum
     }
 
@@ -158,7 +160,7 @@ impl Node {
 }
 
 pub(super) fn batches(partition: &Partition) -> Vec<u8> {
-    partition.log().read(0..i64::MAX, usize::MAX, true).pieces.concat()
+    partition.log().read(0..i64::MAX, usize::MAX, true).chunks.concat()
 }
 
 pub(super) const fn orders(id: u128) -> TestTopic {

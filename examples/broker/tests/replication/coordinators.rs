@@ -3,7 +3,8 @@
 use super::cluster::{Cluster, change, topic_records, until};
 use super::{BOTH_REPLICAS, MINUTE_MS, SECOND_IS_SMALL, TWO_BROKERS, record, send};
 use crate::internal::{OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC};
-use crate::self_test::client::{Client, TestTopic};
+use crate::records::Codec;
+use crate::self_test::client::{BatchProducer, Client, TestTopic, batch_of};
 use crate::self_test::transactional::TransactionalProducer;
 use kafka_coordination::broker::IsolationLevel;
 use kafka_coordination::producer::ProducerIdBlock;
@@ -15,16 +16,22 @@ use kafka_protocol::messages::{
     DescribeTransactionsRequest, OffsetCommitRequest, OffsetFetchRequest,
 };
 use kafka_protocol::protocol::StrBytes;
-use std::time::Duration;
+use std::task::{Context, Waker};
+use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
 
 const GROUP: StrBytes = StrBytes::from_static_str("billing");
 const OFFSETS: TestTopic =
     TestTopic { id: TopicId::from_u128(8), name: StrBytes::from_static_str(OFFSETS_TOPIC) };
-const STATE: TestTopic = TestTopic {
+const TRANSACTION_STATE: TestTopic = TestTopic {
     id: TopicId::from_u128(9),
     name: StrBytes::from_static_str(TRANSACTION_STATE_TOPIC),
 };
+const PAYMENTS: TestTopic =
+    TestTopic { id: TopicId::from_u128(10), name: StrBytes::from_static_str("payments") };
+
+/// Kafka's `add.partitions.to.txn.retry.backoff.max.ms`.
+const RETRY_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The error code of `OffsetFetch`, and the group's only offset.
 async fn fetch_offset(client: &mut Client) -> (i16, Option<i64>) {
@@ -79,7 +86,7 @@ async fn a_transaction_spans_two_brokers_and_a_failover_of_its_coordinators() {
         let mut cluster = Cluster::start(TWO_BROKERS).await;
         let topic = cluster.create(BOTH_REPLICAS, &[]);
         cluster.commit(&topic_records(&OFFSETS, BOTH_REPLICAS, &[]));
-        cluster.commit(&topic_records(&STATE, &[1, 0], &[]));
+        cluster.commit(&topic_records(&TRANSACTION_STATE, &[1, 0], &[]));
         for (node, first) in cluster.nodes.iter_mut().zip([0, 1_000]) {
             let block = ProducerIdBlock::new(first, ProducerIdBlock::LENGTH).ok();
             node.quorum().producer_ids.handle_allocation_response(block);
@@ -97,7 +104,7 @@ async fn a_transaction_spans_two_brokers_and_a_failover_of_its_coordinators() {
         cluster.converge([0, 1], 2).await;
 
         // The brokers swap their roles, so the markers go from broker 0 to broker 1.
-        for (moved, leader) in [(&topic, 1), (&OFFSETS, 1), (&STATE, 0)] {
+        for (moved, leader) in [(&topic, 1), (&OFFSETS, 1), (&TRANSACTION_STATE, 0)] {
             cluster.commit(&change(moved, Some(leader), BOTH_REPLICAS, BOTH_REPLICAS));
         }
         let mut client = cluster.nodes[0].client().await;
@@ -128,7 +135,7 @@ async fn a_transaction_spans_two_brokers_and_a_failover_of_its_coordinators() {
 async fn a_produce_that_waits_for_its_coordinator_holds_no_decoder_permit() {
     let mut cluster = Cluster::start(SECOND_IS_SMALL).await;
     let topic = cluster.create(&[1], &[("compression.type", "gzip")]);
-    cluster.commit(&topic_records(&STATE, &[1], &[]));
+    cluster.commit(&topic_records(&TRANSACTION_STATE, &[1], &[]));
     let broker = std::sync::Arc::clone(&cluster.nodes[1].broker);
     assert_eq!(broker.limits.decompression_permits(), 1);
     let block = ProducerIdBlock::new(0, ProducerIdBlock::LENGTH).ok();
@@ -138,7 +145,7 @@ async fn a_produce_that_waits_for_its_coordinator_holds_no_decoder_permit() {
     let mut producer = producer.with_transaction_v2();
 
     // The coordinator's partition gets an in-sync follower that does not fetch yet.
-    cluster.commit(&change(&STATE, None, &[1, 0], &[1, 0]));
+    cluster.commit(&change(&TRANSACTION_STATE, None, &[1, 0], &[1, 0]));
     let other = async {
         let topics = broker.topics();
         let state = topics.partition(TRANSACTION_STATE_TOPIC, 0).unwrap();
@@ -149,4 +156,67 @@ async fn a_produce_that_waits_for_its_coordinator_holds_no_decoder_permit() {
         cluster.nodes[0].start_fetching();
     };
     assert_eq!(tokio::join!(producer.write(&topic, 0), other).0.unwrap(), (0, 1));
+}
+
+/// Leaves the transaction of `t` in `PrepareCommit` until broker 1 fetches its marker. The producer
+/// has not written to [`PAYMENTS`].
+async fn prepare_commit(is_transaction_v2: bool) -> (Cluster, TransactionalProducer) {
+    let mut cluster = Cluster::start(TWO_BROKERS).await;
+    let topic = cluster.create(&[0], &[]);
+    cluster.commit(&topic_records(&PAYMENTS, &[0], &[]));
+    cluster.commit(&topic_records(&TRANSACTION_STATE, &[0], &[]));
+    let block = ProducerIdBlock::new(0, ProducerIdBlock::LENGTH).ok();
+    cluster.nodes[0].quorum().producer_ids.handle_allocation_response(block);
+    let producer =
+        TransactionalProducer::init(cluster.nodes[0].address, "t", 10 * MINUTE_MS).await.unwrap();
+    let mut producer = if is_transaction_v2 { producer.with_transaction_v2() } else { producer };
+    assert_eq!(producer.write(&topic, 0).await.unwrap(), (0, 0));
+    cluster.commit(&change(&topic, None, BOTH_REPLICAS, BOTH_REPLICAS));
+    assert_eq!(producer.end(true).await.unwrap(), 0);
+    producer.sequence = 0;
+    (cluster, producer)
+}
+
+#[tokio::test]
+async fn produce_returns_concurrent_transactions_from_version_12_after_the_retry_timeout() {
+    let (_cluster, mut version_11) = prepare_commit(false).await;
+    let (code, _) = version_11.produce(&PAYMENTS, 0).await.unwrap();
+    assert_eq!(code, ErrorCode::NotEnoughReplicas.code());
+
+    let (_cluster, mut version_12) = prepare_commit(true).await;
+    let started = Instant::now();
+    let produced = timeout(Duration::from_secs(20), version_12.produce(&PAYMENTS, 0)).await;
+    let (code, _) = produced.expect("the retries end").unwrap();
+    assert_eq!(code, ErrorCode::ConcurrentTransactions.code());
+    assert!(started.elapsed() >= RETRY_TIMEOUT);
+}
+
+#[tokio::test]
+async fn a_retry_adds_the_partition_once_the_previous_transaction_is_complete() {
+    let (mut cluster, TransactionalProducer { id, epoch, .. }) = prepare_commit(true).await;
+    let broker = std::sync::Arc::clone(&cluster.nodes[0].broker);
+    let (topics, now) = (broker.topics(), broker.replicas.timestamp());
+    let producer = BatchProducer { id, epoch, sequence: 0, transactional: true };
+    let records = batch_of(producer, &[1], 1).unwrap();
+    let validator = &topics.by_name("payments").unwrap().config.validator;
+    let batch = validator.validate_with(&records, 12, now, &mut Codec(usize::MAX)).unwrap();
+    let partition = topics.partition("payments", 0).unwrap();
+    let admission = partition.with_log(|log| log.admission(&batch, now)).unwrap().unwrap();
+    let admissions = [&admission];
+
+    // The call stays in its first backoff while it is not polled, however long the marker takes.
+    let in_backoff = loop {
+        let started = Instant::now();
+        let mut admit = Box::pin(broker.coordinators.admit("t", &admissions));
+        if admit.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {
+            break admit;
+        }
+        assert!(started.elapsed() >= RETRY_TIMEOUT, "the first attempt is not retried");
+    };
+    assert_eq!(broker.coordinators.transaction_counts(), (1, 1));
+    assert!(!broker.coordinators.has_open_transaction(&topics, "t"));
+    cluster.nodes[1].start_fetching();
+    until("the marker", || broker.coordinators.transaction_counts() == (1, 0)).await;
+    assert_eq!(in_backoff.await, [ErrorCode::None]);
+    assert!(broker.coordinators.has_open_transaction(&topics, "t"));
 }

@@ -125,9 +125,9 @@ async fn a_deposed_leader_fails_its_writes_and_truncates_them() {
     cluster.converge([0, 1], 3).await;
 
     let epochs = (0..3).map(|epoch| OffsetForLeaderPartition::default().with_leader_epoch(epoch));
-    let wanted = OffsetForLeaderTopic::default().with_topic(topic.name.clone().into());
+    let requested = OffsetForLeaderTopic::default().with_topic(topic.name.clone().into());
     let request = OffsetForLeaderEpochRequest::default()
-        .with_topics(vec![wanted.with_partitions(epochs.collect())]);
+        .with_topics(vec![requested.with_partitions(epochs.collect())]);
     let response = old.call(4, &request).await.unwrap();
     assert!(response.topics[0].partitions.iter().map(|it| it.end_offset).eq([1, 2, 3]));
 

@@ -2,7 +2,7 @@
 
 use super::{NOW, TempDir, append, snapshot};
 use crate::random::SystemRandom;
-use crate::storage::{Disk, Identity, InitialVoters, METADATA, Recovered};
+use crate::storage::{Disk, Identity, InitialVoters, METADATA_LOG_DIR, Recovered};
 use kafka_coordination::kraft::format::InitialQuorum;
 use kafka_coordination::kraft::log::{OffsetAndEpoch, encode_snapshot_footer};
 use kafka_coordination::kraft::voters::{Endpoint, KRaftVersion, VoterSet};
@@ -37,7 +37,7 @@ fn a_directory_that_lacks_a_file_is_refused() {
     disk.persist(&Persist { election, version: KRaftVersion::V1 }).unwrap();
     drop(disk);
     let missing = [dir.file("00000000000000000000.log"), dir.0.join("meta.properties")];
-    for file in missing.iter().chain([&dir.0.join(METADATA)]) {
+    for file in missing.iter().chain([&dir.0.join(METADATA_LOG_DIR)]) {
         let away = dir.0.join("away");
         fs::rename(file, &away).unwrap();
         assert!(dir.open().is_err(), "without {}", file.display());
@@ -54,7 +54,7 @@ fn a_directory_that_lacks_a_file_is_refused() {
 fn a_directory_that_an_older_kafka_formatted_is_accepted() {
     let dir = TempDir::new("older");
     drop(dir.open().unwrap());
-    fs::remove_dir_all(dir.0.join(METADATA)).unwrap();
+    fs::remove_dir_all(dir.0.join(METADATA_LOG_DIR)).unwrap();
     fs::write(dir.0.join("bootstrap.checkpoint"), "").unwrap();
     assert_eq!(dir.open().unwrap().storage.log.end_offset(), 0);
 }

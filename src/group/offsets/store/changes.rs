@@ -96,7 +96,7 @@ impl OffsetStore {
         if after.is_vacant() != before.is_vacant() {
             self.update_offset_counts(key.group, before.is_vacant());
         }
-        self.schedule_expiration(key.group, self.due_at(&before));
+        self.schedule_expiration(key.group, self.slot_due_time(&before));
         if !keeps_slot {
             self.remove_slot(key);
         }

@@ -148,14 +148,14 @@ impl OffsetStore {
     /// Returns the group count, offset count and memory, without undo entries. O(1).
     pub(in crate::group) fn usage(&self) -> Usage {
         // The roots of the three trees.
-        const ROOTS: usize = 3 * heap::tree::<((i64, Key), Slot)>(0);
+        const ROOT_BYTES: usize = 3 * heap::tree::<((i64, Key), Slot)>(0);
         let tables = self.groups.used_bytes() + self.topics.used_bytes();
         let pending = self.pending.len() * PENDING_OFFSET_BYTES;
         Usage {
             groups: self.groups.len(),
             members: 0,
             offsets: self.offsets + self.pending.len(),
-            bytes: self.bytes + tables + self.offset_metadata.heap_size() + pending + ROOTS,
+            bytes: self.bytes + tables + self.offset_metadata.heap_size() + pending + ROOT_BYTES,
         }
     }
 
@@ -411,7 +411,7 @@ impl OffsetStore {
     /// Replaces the committed offset, or deletes it if `slot` is vacant.
     fn set(&mut self, key: Key, slot: Slot) {
         self.replace(key, slot, || 1);
-        self.schedule_expiration(key.group, self.due_at(&slot));
+        self.schedule_expiration(key.group, self.slot_due_time(&slot));
     }
 
     /// Like `set`, but schedules no expiration. `additional` is as for [`Pages::entry`].
@@ -447,7 +447,7 @@ impl OffsetStore {
     }
 
     /// Returns the earliest time at which an offset can expire, whatever its group's state.
-    fn due_at(&self, slot: &Slot) -> i64 {
+    fn slot_due_time(&self, slot: &Slot) -> i64 {
         if slot.is_vacant() { NEVER } else { self.expires_at(&self.value(slot)) }
     }
 
@@ -500,7 +500,7 @@ impl OffsetStore {
         let Some(group) = self.groups.get_mut(index) else { return };
         group.needs_check = false;
         let is_unused = group.offsets == 0 && group.is_created;
-        let earliest = self.slots(index, None).map(|(_, slot)| self.due_at(slot)).min();
+        let earliest = self.slots(index, None).map(|(_, slot)| self.slot_due_time(slot)).min();
         self.set_due(index, if is_unused { NEXT_EXPIRATION } else { earliest.unwrap_or(NEVER) });
         self.remove_if_unused(index);
     }

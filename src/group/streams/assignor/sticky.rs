@@ -18,14 +18,14 @@ use crate::group::assignor::AssignorError;
 use crate::group::assignor::buckets::Buckets;
 
 pub(super) fn assign(group: &TaskGroupSpec<'_>) -> Result<TaskAssignment, AssignorError> {
-    let mut sticky = Sticky::new(group);
-    let by_partition = sticky.by_partition();
-    sticky.assign_active(&by_partition)?;
+    let mut state = AssignorState::new(group);
+    let by_partition = state.by_partition();
+    state.assign_active(&by_partition)?;
     if group.standby_replicas > 0 {
-        sticky.keep_standbys(&by_partition, group.standby_replicas);
-        sticky.spread_standbys();
+        state.keep_standbys(&by_partition, group.standby_replicas);
+        state.spread_standbys();
     }
-    Ok(sticky.finish(group.members.len()))
+    Ok(state.finish(group.members.len()))
 }
 
 #[derive(Default)]
@@ -34,10 +34,10 @@ struct Task {
     is_stateful: bool,
     /// The member that has this task as an active task. If several members do, the last one.
     previous_owner: Option<usize>,
-    /// The task's range in `Sticky::candidates`.
+    /// The task's range in `AssignorState::candidates`.
     candidates: Range<usize>,
     owner: Option<usize>,
-    /// The task's range in `Sticky::standbys` after `keep_standbys`.
+    /// The task's range in `AssignorState::standbys` after `keep_standbys`.
     kept_standbys: Range<usize>,
     missing_standbys: u32,
 }
@@ -51,7 +51,7 @@ struct Candidate {
     member: usize,
 }
 
-struct Sticky {
+struct AssignorState {
     /// By subtopology and partition.
     tasks: Vec<Task>,
     /// Each subtopology's range in `tasks`.
@@ -64,10 +64,10 @@ struct Sticky {
     total_quota: Quota,
     /// For each process, the index of a task that it has. Standbys are assigned task by task, and
     /// every process that has the current task is marked with that task's index.
-    marks: Vec<Option<usize>>,
+    held_task: Vec<Option<usize>>,
 }
 
-impl Sticky {
+impl AssignorState {
     fn new(group: &TaskGroupSpec<'_>) -> Self {
         let mut tasks = Vec::new();
         let mut subtopologies = Vec::with_capacity(group.subtopologies.len());
@@ -83,18 +83,18 @@ impl Sticky {
         let stateful = tasks.iter().filter(|task| task.is_stateful).count() as u64;
         let total = stateful.saturating_mul(group.standby_replicas.into()).saturating_add(active);
         let loads = Loads::new(group.members);
-        let mut sticky = Self {
+        let mut state = Self {
             tasks,
             subtopologies,
             candidates: Vec::new(),
             standbys: Vec::new(),
-            marks: vec![None; loads.processes.len()],
+            held_task: vec![None; loads.processes.len()],
             loads,
             active_quota: Quota::new(Load { tasks: active, members }),
             total_quota: Quota::new(Load { tasks: total, members }),
         };
-        sticky.read_previous_assignment(group);
-        sticky
+        state.read_previous_assignment(group);
+        state
     }
 
     fn index(&self, id: TaskId) -> Option<usize> {
@@ -184,30 +184,30 @@ impl Sticky {
         let process_load = |member| loads.of_process(loads.process_of[member]);
         let candidates = self.candidates[self.tasks[task].candidates.clone()].iter();
         let members = candidates.map(|candidate| candidate.member);
-        members.filter(|&member| !self.is_marked(member, task)).reduce(|best, member| {
+        members.filter(|&member| !self.process_has(member, task)).reduce(|best, member| {
             let is_better = loads.counts[member] < loads.counts[best]
                 && process_load(member).is_below(process_load(best));
             if is_better { member } else { best }
         })
     }
 
-    fn is_marked(&self, member: usize, task: usize) -> bool {
-        self.marks[self.loads.process_of[member]] == Some(task)
+    fn process_has(&self, member: usize, task: usize) -> bool {
+        self.held_task[self.loads.process_of[member]] == Some(task)
     }
 
     /// Marks the processes that have the task.
-    fn mark(&mut self, task: usize) {
+    fn mark_holders(&mut self, task: usize) {
         let Task { owner, ref kept_standbys, .. } = self.tasks[task];
         let standbys = self.standbys[kept_standbys.clone()].iter().map(|&(_, member)| member);
         for member in standbys.chain(owner) {
-            self.marks[self.loads.process_of[member]] = Some(task);
+            self.held_task[self.loads.process_of[member]] = Some(task);
         }
     }
 
     /// Records a standby that `loads` has counted.
     fn push_standby(&mut self, task: usize, member: usize) {
         self.standbys.push((task, member));
-        self.marks[self.loads.process_of[member]] = Some(task);
+        self.held_task[self.loads.process_of[member]] = Some(task);
         self.total_quota.record(self.loads.counts[member]);
     }
 
@@ -217,7 +217,7 @@ impl Sticky {
             if !self.tasks[task].is_stateful {
                 continue;
             }
-            self.mark(task);
+            self.mark_holders(task);
             let (start, mut missing) = (self.standbys.len(), replicas);
             while missing > 0
                 && let Some(member) = self.standby_with_state(task)
@@ -233,7 +233,7 @@ impl Sticky {
 
     fn standby_with_state(&self, task: usize) -> Option<usize> {
         let is_below_quota = |&member: &usize| self.total_quota.admits(self.loads.counts[member]);
-        let previous = self.tasks[task].previous_owner.filter(|&it| !self.is_marked(it, task));
+        let previous = self.tasks[task].previous_owner.filter(|&it| !self.process_has(it, task));
         previous.filter(is_below_quota).or_else(|| self.best_candidate(task).filter(is_below_quota))
     }
 
@@ -242,23 +242,23 @@ impl Sticky {
         let mut heap = self.loads.heap();
         let mut popped = Vec::new();
         for task in (0..self.tasks.len()).rev() {
-            self.mark(task);
+            self.mark_holders(task);
             for _ in 0..self.tasks[task].missing_standbys {
-                let mut free = None;
-                while free.is_none()
+                let mut eligible = None;
+                while eligible.is_none()
                     && let Some(process) = heap.pop()
                 {
                     popped.push(process);
-                    free = (self.marks[process] != Some(task)).then_some(process);
+                    eligible = (self.held_task[process] != Some(task)).then_some(process);
                 }
-                if let Some(process) = free {
+                if let Some(process) = eligible {
                     let member = self.loads.add_to_process(process);
                     self.push_standby(task, member);
                 }
                 while let Some(process) = popped.pop() {
                     heap.push(self.loads.of_process(process), process);
                 }
-                if free.is_none() {
+                if eligible.is_none() {
                     break;
                 }
             }

@@ -1,8 +1,8 @@
 //! A log under test, the operations on it, and a model of its acknowledged records.
 
 use crate::args::Args;
-use crate::config::{ConfigOverrides, Defaults, TopicConfig};
-use crate::log::compaction::{Cause, Pass, compact, plan, reclaim};
+use crate::config::{BrokerDefaults, ConfigOverrides, TopicConfig};
+use crate::log::compaction::{CompactionPass, CompactionTrigger, compact, plan, reclaim};
 use crate::log::tests::leader::marker;
 use crate::log::{Compaction, Log, LogConfig, LogContext};
 use crate::records::Records;
@@ -126,7 +126,8 @@ impl Fixture {
         let directory = has_files.then(|| Directory::new(&name).unwrap());
         let overrides =
             ConfigOverrides::from([("compression.type".to_owned(), compression.to_owned())]);
-        let topic_config = TopicConfig::new(&Defaults::of(&Args::default()), overrides).unwrap();
+        let topic_config =
+            TopicConfig::new(&BrokerDefaults::of(&Args::default()), overrides).unwrap();
         let log = Mutex::new(Log::in_memory(&config));
         let mut fixture = Self {
             directory,
@@ -203,7 +204,11 @@ impl Fixture {
 
     fn compact_concurrently(&mut self, before: Vec<Step>, after: Vec<Step>) {
         let open_count = self.open_count;
-        let Some(mut pass) = Pass::begin(&self.log, self.time(), Cause::Schedule) else { return };
+        let Some(mut pass) =
+            CompactionPass::begin(&self.log, self.time(), CompactionTrigger::Schedule)
+        else {
+            return;
+        };
         for step in before {
             self.step(step);
         }
@@ -387,7 +392,7 @@ impl Fixture {
 pub(super) fn read(log: &Log) -> Vec<(i64, u8, Value)> {
     let found = log.state.fetch(log.start(), IsolationLevel::ReadCommitted, |offsets| {
         let slice = log.read(offsets, usize::MAX, true);
-        (slice.pieces, slice.end)
+        (slice.chunks, slice.end)
     });
     let found = found.unwrap();
     let mut aborted = found.aborted_transactions.unwrap();
