@@ -62,7 +62,7 @@ pub(crate) fn topic_memory(partitions: usize, configs: &ConfigOverrides) -> usiz
 pub(crate) struct Topics {
     image: ClusterImage,
     /// Invariant: holds the topics of the image, each with an entry for each partition.
-    topics_by_id: HashTrieMapSync<TopicId, Arc<Topic>>,
+    entries: HashTrieMapSync<TopicId, Arc<Topic>>,
     partitions: usize,
     /// The memory use of all topics, excluding records.
     pub(crate) memory: usize,
@@ -128,12 +128,12 @@ impl Topics {
     }
 
     pub(crate) fn by_id(&self, id: TopicId) -> Option<&Arc<Topic>> {
-        self.topics_by_id.get(&id)
+        self.entries.get(&id)
     }
 
     /// All topics, in no particular order.
     pub(crate) fn all(&self) -> impl Iterator<Item = &Arc<Topic>> {
-        self.topics_by_id.values()
+        self.entries.values()
     }
 
     pub(crate) fn by_name(&self, name: &str) -> Option<&Arc<Topic>> {
@@ -224,14 +224,14 @@ impl Topics {
         self.remove(topic.id);
         self.partitions += topic.partition_count();
         self.memory += topic.memory();
-        self.topics_by_id.insert_mut(topic.id, Arc::new(topic));
+        self.entries.insert_mut(topic.id, Arc::new(topic));
     }
 
     pub(crate) fn remove(&mut self, id: TopicId) -> Option<Arc<Topic>> {
         let topic = self.by_id(id).cloned()?;
         self.partitions -= topic.partition_count();
         self.memory -= topic.memory();
-        self.topics_by_id.remove_mut(&id);
+        self.entries.remove_mut(&id);
         Some(topic)
     }
 }

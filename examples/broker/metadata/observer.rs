@@ -129,7 +129,7 @@ impl Observer<'_> {
                 self.quorum.metadata_loaded.notify_one();
             }
             ReplicaEffect::OpenSnapshot(_) | ReplicaEffect::DropSnapshot => {
-                self.partial_snapshot.clear()
+                self.partial_snapshot.clear();
             }
             ReplicaEffect::WriteSnapshot(bytes) => {
                 self.partial_snapshot.extend_from_slice(&bytes);

@@ -278,7 +278,7 @@ impl Replica {
     /// Fails the voter change in progress, because the leader shuts down.
     pub(super) fn abort_voter_change(&mut self, now: Monotonic) {
         self.with_change_handler(now, |change_handler, leader, _, sink| {
-            change_handler.close(leader, sink)
+            change_handler.close(leader, sink);
         });
     }
 

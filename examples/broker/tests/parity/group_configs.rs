@@ -54,9 +54,9 @@ async fn a_group_lists_all_its_configs_and_an_altered_session_timeout() {
     let listed = client.call(4, &request).await.unwrap().results.remove(0);
     assert_eq!((listed.error_code, listed.configs.len()), (0, 21));
 
-    let change = (SESSION, SET, Some("50000"));
+    let change = (SESSION_TIMEOUT, SET, Some("50000"));
     assert_eq!(alter(&mut client, 1, (GROUP, "readers"), &[change], false).await.unwrap(), 0);
-    let found = describe_config(&mut client, 4, GROUP, "readers", SESSION).await.unwrap();
+    let found = describe_config(&mut client, 4, GROUP, "readers", SESSION_TIMEOUT).await.unwrap();
     assert_eq!(found, Some(("50000".to_owned(), 8)));
 }
 
