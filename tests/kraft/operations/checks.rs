@@ -142,8 +142,12 @@ impl Host<'_> {
         };
         let disk = self.disk.election.as_ref();
         let durable = disk.map(|disk| (disk.epoch(), disk.leader_id()));
+        // Of consecutive election states only the last is written. So a single voter that passes
+        // through a leaderless epoch in one call responds in it after a later epoch is durable.
+        let is_superseded =
+            matches!(epoch_and_leader, Some((epoch, None)) if epoch < self.durable_epoch());
         assert!(
-            epoch_and_leader.is_none() || epoch_and_leader == durable,
+            epoch_and_leader.is_none() || epoch_and_leader == durable || is_superseded,
             "{reply:?}, and {disk:?} is durable"
         );
     }
