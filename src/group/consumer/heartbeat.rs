@@ -294,7 +294,9 @@ impl ConsumerGroupMut<'_> {
         let partitions = partitions.fold(0_usize, |sum, count| sum.saturating_add(count as usize));
         let added = partitions.saturating_sub(group.typed.peak_partitions);
         let is_new = update.is_some_and(|it| it.is_new);
-        let bytes = added.saturating_mul(PARTITION_BYTES).saturating_add(input.regex_list_bytes());
+        // Small temporary lists are free, so that a full coordinator still reassigns its groups.
+        let lists = input.regex_list_bytes().saturating_sub(self.quota().limits.max.bytes / 8);
+        let bytes = added.saturating_mul(PARTITION_BYTES).saturating_add(lists);
         if let Err(limit) = self.check_growth(bytes, is_new) {
             if update.is_some_and(|it| it.is_new || it.has_new_subscription) {
                 return Err(limit.into());

@@ -180,7 +180,7 @@ fn members_that_add_different_topics_to_one_regex_are_charged_for_its_matches() 
             let join = ConsumerHeartbeat { expression, ..joining(id, &topics) };
             assert_eq!(code(&host.consumer_heartbeat(&join)), OK);
         };
-        for id in names("m", 200) {
+        for id in names("m", 250) {
             join(&mut host, &id);
         }
         host.resolve(GROUP, &[("t.*", &borrowed(&topics))]);
