@@ -200,7 +200,7 @@ impl Subscriptions {
         hash_input.clear();
         let mut is_current = true;
         for &topic in &group.topics {
-            let Some(topic) = topics.get_mut(topic) else { continue };
+            let Some(topic) = topics.occupied_mut(topic) else { continue };
             let lookup = match topic.lookup {
                 Lookup::NotCached => topic.look_up(image, *offset, hasher, hash_count),
                 lookup => lookup,

@@ -2,8 +2,8 @@
 //! and `SyncGroup` distributes them.
 //!
 //! One file per step: [`join`], [`rebalance`] with heartbeats, leaves and timeouts, [`sync`], and
-//! [`record`] for persistence. [`group`] has the states, [`members`] the members, and [`protocols`]
-//! the protocol selection.
+//! [`record`] for persistence. [`group`] has the states, [`members`] the members, [`protocols`] the
+//! protocol selection, and [`timers`] the deadlines.
 //!
 //! | from | to | when |
 //! | --- | --- | --- |
@@ -56,6 +56,7 @@ mod rebalance;
 mod record;
 mod request;
 mod sync;
+mod timers;
 
 pub use describe::{ClassicGroupView, ClassicMemberView};
 #[doc(hidden)]

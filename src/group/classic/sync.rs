@@ -150,7 +150,9 @@ impl ClassicGroupMut<'_> {
         }
         self.group.is_assigning = false;
         self.each_member(|handle, key| {
-            let Some(member) = handle.group.members.member_mut(key) else { return };
+            let Some(member) = handle.group.members.member_mut(key) else {
+                return debug_assert!(false, "`each_member` visits only members");
+            };
             member.assignment = core::mem::take(&mut member.next_assignment);
             let Some(awaiting) = member.sync.take() else { return };
             handle.send_assignment(key, awaiting);

@@ -13,7 +13,9 @@ use super::config::ConsumerConfig;
 use super::describe::ConsumerGroupState;
 use super::reconcile::{CurrentAssignment, OwnedPartition};
 use super::regex::{RegexResolutions, RegexResolver};
-use crate::group::classic::{ClassicConfig, Protocol, ProtocolCounts, protocols_bytes};
+use crate::group::classic::{
+    ClassicConfig, Protocol, ProtocolCounts, protocols_bytes, rebalance_timeout,
+};
 use crate::group::counts::{Counts, DEBUG_CHECK_MAX_MEMBERS};
 use crate::group::heap::{self, HeapSize};
 use crate::group::inline_string::{ClientHost, ClientId};
@@ -22,7 +24,7 @@ use crate::group::modern::{
 };
 use crate::group::name_order::compare_names;
 use crate::group::regex::GroupRegexes;
-use crate::group::runtime::{Records, Usage};
+use crate::group::runtime::{MemberKey, Records, TimeoutKind, Usage};
 use crate::group::shared_list::SharedList;
 use crate::group::subscriptions::{Subscriptions, UnusedHash};
 use crate::group::topic_hash::MetadataHash;
@@ -108,6 +110,10 @@ impl MetadataRecord for MemberMetadata {
 
     fn classic_session_timeout_ms(&self) -> Option<i32> {
         self.classic.as_ref().map(|classic| classic.session_timeout_ms)
+    }
+
+    fn join_timeout_ms(&self) -> Option<i32> {
+        Some(rebalance_timeout(self.rebalance_timeout_ms, self.classic_session_timeout_ms()?))
     }
 }
 
@@ -249,6 +255,14 @@ impl GroupType for Consumer {
             && group.typed.resolutions.max().is_none()
     }
 
+    fn needless_join_timers(group: &ConsumerGroup) -> Vec<MemberKey> {
+        if group.classic_members() == 0 {
+            return Vec::new();
+        }
+        let with_timer = group.members().filter(|it| it.1.timers.get(TimeoutKind::Join).is_some());
+        with_timer.map(|(key, _)| key).filter(|&key| !group.must_rejoin(key)).collect()
+    }
+
     fn is_consistent(group: &ConsumerGroup) -> bool {
         let metadata = || group.members().map(|(_, member)| member.metadata());
         let has_regex = |regex| {
@@ -374,7 +388,9 @@ impl Consumer {
             self.bytes += regex_bytes(regex);
             self.regex_entries.insert(regex.into(), RegexEntry::default());
         }
-        let Some(entry) = self.regex_entries.get_mut(regex) else { return };
+        let Some(entry) = self.regex_entries.get_mut(regex) else {
+            return debug_assert!(false, "the entry has just been inserted");
+        };
         self.subscribed_regexes -= usize::from(entry.subscribers > 0);
         change(entry);
         self.subscribed_regexes += usize::from(entry.subscribers > 0);

@@ -294,8 +294,7 @@ impl ConsumerGroupMut<'_> {
         let partitions = partitions.fold(0_usize, |sum, count| sum.saturating_add(count as usize));
         let added = partitions.saturating_sub(group.typed.peak_partitions);
         let is_new = update.is_some_and(|it| it.is_new);
-        // Small temporary lists are free, so that a full coordinator still reassigns its groups.
-        let lists = input.regex_list_bytes().saturating_sub(self.quota().limits.max.bytes / 8);
+        let lists = self.quota().charge_for_temporary(input.regex_list_bytes());
         let bytes = added.saturating_mul(PARTITION_BYTES).saturating_add(lists);
         if let Err(limit) = self.check_growth(bytes, is_new) {
             if update.is_some_and(|it| it.is_new || it.has_new_subscription) {
@@ -343,6 +342,24 @@ impl ConsumerGroup {
         self.typed.subscribed_regexes > 0
             && !self.needs_target()
             && self.members().any(|(_, member)| is_stale(member))
+    }
+
+    /// Whether a classic member must rejoin, to get a new assignment or to report a revocation.
+    pub(in crate::group) fn must_rejoin(&self, key: MemberKey) -> bool {
+        let Some(member) = self.member(key) else { return false };
+        let assignment = member.assignment();
+        let is_assigned = |partition| {
+            assignment.assigned.binary_search_by(|owned| owned.partition.cmp(partition)).is_ok()
+        };
+        match assignment.state {
+            _ if assignment.epoch < self.assignment_epoch() => true,
+            MemberState::Unrevoked => true,
+            MemberState::Unreleased => {
+                let mut missing = member.target().iter().filter(|it| !is_assigned(it));
+                missing.all(|&partition| self.is_unowned(partition))
+            }
+            MemberState::Stable | MemberState::Unknown => false,
+        }
     }
 }
 
@@ -445,6 +462,10 @@ struct AssignorInput<'g> {
     /// The subscribed topics that exist, sorted by name.
     topics_by_name: Vec<TopicView<'g>>,
     topics: Vec<TopicSpec>,
+    /// One member for each distinct subscription, which is a list of topic names and a regex.
+    subscriptions: Vec<&'g MemberMetadata>,
+    /// For each member, the index of its subscription.
+    subscription_indexes: Vec<usize>,
 }
 
 impl<'g> AssignorInput<'g> {
@@ -457,7 +478,20 @@ impl<'g> AssignorInput<'g> {
         };
         let mut topics: Vec<_> = topics_by_name.iter().map(spec).collect();
         sort_by_key(&mut topics, |topic| topic.id);
-        Self { group, topics_by_name, topics }
+        let (mut subscriptions, mut by_key, mut previous) = (Vec::new(), BTreeMap::new(), None);
+        let mut subscription_indexes = Vec::with_capacity(group.len());
+        for metadata in group.members().map(|(_, member)| member.metadata()) {
+            let key = (&*metadata.topics, metadata.regex());
+            // Most members have the same subscription as the previous member: skip the lookup.
+            let same = previous.filter(|&(it, _)| it == key).map(|(_, index)| index);
+            let index = same.unwrap_or_else(|| *by_key.entry(key).or_insert(subscriptions.len()));
+            if index == subscriptions.len() {
+                subscriptions.push(metadata);
+            }
+            previous = Some((key, index));
+            subscription_indexes.push(index);
+        }
+        Self { group, topics_by_name, topics, subscriptions, subscription_indexes }
     }
 
     fn topic_index(&self, id: TopicId) -> Option<u32> {
@@ -466,7 +500,7 @@ impl<'g> AssignorInput<'g> {
     }
 
     /// The indexes of the topics that a member subscribes to.
-    fn subscription(&self, member: &MemberMetadata) -> Vec<u32> {
+    fn topic_indexes(&self, member: &MemberMetadata) -> Vec<u32> {
         let names = member.topics.iter().chain(self.group.regex_topics(member).unwrap_or_default());
         let indexes = names.filter_map(|name| {
             let index = self.topics_by_name.binary_search_by(|topic| topic.name().cmp(name));
@@ -481,34 +515,23 @@ impl<'g> AssignorInput<'g> {
     /// The temporary memory for the matches of regexes, which are repeated for each distinct list
     /// of topic names that members subscribe to in addition.
     fn regex_list_bytes(&self) -> usize {
-        let members = self.group.members().map(|(_, member)| member.metadata());
-        let lists = members
-            .filter(|it| !it.topics.is_empty())
-            .filter_map(|it| Some(((&*it.topics, it.regex()), self.group.regex_topics(it)?.len())));
-        let lists: BTreeMap<_, usize> = lists.collect();
-        lists.values().fold(0, |sum, &topics| sum.saturating_add(topics * size_of::<u32>()))
+        let with_names = self.subscriptions.iter().filter(|it| !it.topics.is_empty());
+        let matches = with_names.filter_map(|it| self.group.regex_topics(it));
+        matches.fold(0, |sum, topics| sum.saturating_add(topics.len() * size_of::<u32>()))
     }
 
     fn assign(&self, assignor: &dyn Assignor) -> Result<GroupAssignment, AssignorError> {
         let members = || self.group.members().map(|(_, member)| member);
         let indexes: Vec<i32> =
             members().flat_map(ConsumerMember::target).map(|it| it.partition).collect();
-        let (mut rest, mut owned) = (&*indexes, Vec::new());
-        // Members with equal subscriptions share a list of topics.
-        let (mut lists, mut by_key, mut parts) = (Vec::new(), BTreeMap::new(), Vec::new());
-        let (mut before, mut list, mut subscriptions) = (None, 0, Subscriptions::Same);
-        for member in members() {
-            let (names, regex) = (&member.metadata().topics, member.metadata().regex());
-            // Most members have the same subscription as the previous member: skip the lookup.
-            if before.replace((names, regex)) != Some((names, regex)) {
-                list = *by_key.entry((&**names, regex)).or_insert_with(|| {
-                    lists.push(self.subscription(member.metadata()));
-                    lists.len() - 1
-                });
-            }
-            if list > 0 || regex.is_some() && !names.is_empty() {
-                subscriptions = Subscriptions::Mixed;
-            }
+        let (mut rest, mut owned, mut parts) = (&*indexes, Vec::new(), Vec::new());
+        let lists: Vec<_> = self.subscriptions.iter().map(|it| self.topic_indexes(it)).collect();
+        let subscriptions = match *self.subscriptions {
+            [] => Subscriptions::Same,
+            [only] if only.regex().is_none() || only.topics.is_empty() => Subscriptions::Same,
+            _ => Subscriptions::Mixed,
+        };
+        for (member, &list) in members().zip(&self.subscription_indexes) {
             let start = owned.len();
             for topic in member.target().chunk_by(|one, next| one.topic_id == next.topic_id) {
                 let index = topic.first().and_then(|first| self.topic_index(first.topic_id));

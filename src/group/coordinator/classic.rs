@@ -435,21 +435,13 @@ impl GroupCoordinator {
         result: Result<(), WriteFailure>,
         env: &GroupEnv<'_>,
     ) {
-        let ClassicMemberResponse { request, group, member_id, response, .. } = event;
-        let to_cancel =
-            if event.sync_timeout_ms.is_some() { TimeoutKind::Join } else { TimeoutKind::Sync };
+        let ClassicMemberResponse { request, group, member_id, timeouts, response } = event;
         let handle = self.modern::<Consumer>(group.key, env).filter(|it| it.identity == group);
         match (handle.and_then(|it| Some((it.group.find(&member_id)?, it))), result) {
-            (Some((key, mut handle)), Ok(())) => {
-                handle.cancel_timer(key, to_cancel);
-                handle.set_timer(key, TimeoutKind::Session, event.session_timeout_ms);
-                if let Some(sync_timeout_ms) = event.sync_timeout_ms {
-                    handle.set_timer(key, TimeoutKind::Sync, sync_timeout_ms);
-                }
-            }
+            (Some((key, mut handle)), Ok(())) => handle.classic_response_sent(key, timeouts),
             // Deviation: the join may still commit, so start the session timer. Kafka does not.
             (Some((key, mut handle)), Err(WriteFailure::TimedOut)) => handle.sync_timers(key),
-            (None, Ok(())) => self.cancel_timer_in_undo(group, &member_id, to_cancel),
+            (None, Ok(())) => self.cancel_timer_in_undo(group, &member_id, timeouts.ended()),
             _ => {}
         }
         self.respond(request, GroupResponse::from(response).with_write_result(result));

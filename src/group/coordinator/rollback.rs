@@ -127,9 +127,6 @@ impl GroupCoordinator {
                 }
                 Some(Kind::Consumer(_)) => {
                     self.restore::<Consumer>(key, summary, has_new_image, env);
-                    if let Some(mut handle) = self.modern::<Consumer>(key, env) {
-                        handle.cancel_needless_join_timers();
-                    }
                 }
                 Some(Kind::Streams(_)) => self.restore::<Streams>(key, summary, has_new_image, env),
                 Some(Kind::Unsupported(_)) | None => {}

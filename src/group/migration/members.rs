@@ -9,14 +9,14 @@ use crate::codec::SHORT_STRING_MAX;
 use crate::error_code::ErrorCode;
 use crate::group::classic::{
     ClassicGroup, ClassicGroupError, ClassicResponse, JoinAnswer, JoinGroup, LeaveAnswer,
-    LeaveGroup, MEMBER_ID_REQUIRED_VERSION, Protocol, SyncAnswer, SyncGroup, rebalance_timeout,
+    LeaveGroup, MEMBER_ID_REQUIRED_VERSION, Protocol, SyncAnswer, SyncGroup,
 };
 use crate::group::consumer::{
-    ClassicMetadata, ConsumerGroup, ConsumerGroupError, ConsumerGroupMut, ConsumerMember,
-    MemberMetadata, MigrationPolicy,
+    ClassicMetadata, ConsumerGroup, ConsumerGroupError, ConsumerGroupMut, MemberMetadata,
+    MigrationPolicy,
 };
 use crate::group::member_id::generate_member_id;
-use crate::group::modern::{MemberState, ModernError, Requester};
+use crate::group::modern::{ClassicTimeouts, MemberState, ModernError, Requester};
 use crate::group::protocol::{CONSUMER, Subscription};
 use crate::group::runtime::{GroupIdentity, MemberKey, TimeoutKind};
 use crate::random::Random;
@@ -131,8 +131,10 @@ impl ConsumerGroupMut<'_> {
             request,
             group: self.identity,
             member_id,
-            session_timeout_ms: join.session_timeout_ms,
-            sync_timeout_ms: Some(join.rebalance_timeout()),
+            timeouts: ClassicTimeouts {
+                session_ms: join.session_timeout_ms,
+                sync_ms: Some(join.rebalance_timeout()),
+            },
             response: ClassicResponse::Join(response),
         };
         Ok(JoinOutcome::Respond(event.into()))
@@ -183,37 +185,9 @@ impl ConsumerGroupMut<'_> {
             request,
             group: self.identity,
             member_id: member.id().into(),
-            session_timeout_ms: classic.session_timeout_ms,
-            sync_timeout_ms: None,
+            timeouts: ClassicTimeouts { session_ms: classic.session_timeout_ms, sync_ms: None },
             response: ClassicResponse::Sync(Ok(response)),
         })
-    }
-
-    /// Starts a member's join timer with its rebalance timeout, unless the timer is running.
-    pub(in crate::group) fn start_join_timer(&mut self, key: MemberKey) {
-        let member = self.group.member(key).filter(|it| it.timers.get(TimeoutKind::Join).is_none());
-        if let Some(metadata) = member.map(ConsumerMember::metadata)
-            && let Some(classic) = &metadata.classic
-        {
-            let ms = rebalance_timeout(metadata.rebalance_timeout_ms, classic.session_timeout_ms);
-            self.set_timer(key, TimeoutKind::Join, ms);
-        }
-    }
-
-    /// After a rollback, cancels the join timers of the members that no longer have to rejoin.
-    /// O(1) without classic members, otherwise O(members).
-    ///
-    /// Deviation: Kafka fences such a member when its timer fires.
-    pub(in crate::group) fn cancel_needless_join_timers(&mut self) {
-        if self.group.classic_members() == 0 {
-            return;
-        }
-        for key in self.group.member_keys() {
-            let timer = self.group.member(key).and_then(|it| it.timers.get(TimeoutKind::Join));
-            if timer.is_some() && !self.group.must_rejoin(key) {
-                self.cancel_timer(key, TimeoutKind::Join);
-            }
-        }
     }
 }
 
@@ -250,9 +224,7 @@ pub(in crate::group) struct ClassicMemberResponse {
     pub(in crate::group) request: RequestId,
     pub(in crate::group) group: GroupIdentity,
     pub(in crate::group) member_id: Arc<str>,
-    pub(in crate::group) session_timeout_ms: i32,
-    /// The timeout for the member's `SyncGroup`, if it has to send one.
-    pub(in crate::group) sync_timeout_ms: Option<i32>,
+    pub(in crate::group) timeouts: ClassicTimeouts,
     pub(in crate::group) response: ClassicResponse,
 }
 
@@ -297,23 +269,5 @@ impl ConsumerGroup {
         sort(&mut leaving_members);
         leaving_members.dedup();
         (leaving_members, responses)
-    }
-
-    /// Whether a classic member must rejoin, to get a new assignment or to report a revocation.
-    pub(in crate::group) fn must_rejoin(&self, key: MemberKey) -> bool {
-        let Some(member) = self.member(key) else { return false };
-        let assignment = member.assignment();
-        let is_assigned = |partition| {
-            assignment.assigned.binary_search_by(|owned| owned.partition.cmp(partition)).is_ok()
-        };
-        match assignment.state {
-            _ if assignment.epoch < self.assignment_epoch() => true,
-            MemberState::Unrevoked => true,
-            MemberState::Unreleased => {
-                let mut missing = member.target().iter().filter(|it| !is_assigned(it));
-                missing.all(|&partition| self.is_unowned(partition))
-            }
-            MemberState::Stable | MemberState::Unknown => false,
-        }
     }
 }

@@ -5,8 +5,8 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::mem;
 
-use super::handle::MemberTimers;
 use super::members::{MemberState, STATIC_LEAVE_EPOCH};
+use super::timers::MemberTimers;
 use super::{AssignmentRecord, GroupType, MetadataRecord, ModernError};
 use crate::group::counts::{Counts, DEBUG_CHECK_MAX_MEMBERS};
 use crate::group::group_metadata::GroupMetadata;

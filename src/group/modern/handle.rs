@@ -1,5 +1,5 @@
 //! The handle through which one operation changes a group: record writes, the target assignment,
-//! timers, and the back-off after a failure.
+//! and the back-off after a failure.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -7,22 +7,18 @@ use alloc::vec::Vec;
 
 use super::config::ModernSettings;
 use super::group::{Change, ModernGroup};
-use super::members::MemberState;
 use super::rollback::ModernUndo;
-use super::{AssignmentRecord, GroupType, MetadataRecord, ModernError, TargetRecord};
+use super::{GroupType, ModernError, TargetRecord};
 use crate::group::heap::HeapSize;
 use crate::group::regex::MIN_REFRESH_INTERVAL_MS;
 use crate::group::runtime::{
-    GroupIdentity, GroupJournal, GroupKey, GroupLimit, GroupStats, MemberKey, Quota, RecordsSize,
-    TimeoutKind, Timer, TimerKey, Timers, Usage,
+    GroupIdentity, GroupJournal, GroupKey, GroupLimit, GroupStats, Quota, RecordsSize, TimerKey,
+    Timers, Usage,
 };
 use crate::group::subscriptions::{Subscriptions, UnusedHash};
 use crate::group::topic_hash::MetadataHash;
 use crate::metadata::MetadataImage;
 use crate::time::{Monotonic, Timestamp};
-
-/// The back-off before retrying a member removal whose write was rejected, in milliseconds.
-const REMOVAL_RETRY_MS: i32 = 500;
 
 /// A mutable borrow of a group, and of the coordinator state that one operation needs. Each
 /// operation looks up its group once, and is a method of this type.
@@ -46,18 +42,6 @@ pub(in crate::group) struct ModernGroupMut<'c, K: GroupType> {
     pub(in crate::group) image: &'c dyn MetadataImage,
     pub(in crate::group) now: Monotonic,
     pub(in crate::group) time: Timestamp,
-}
-
-/// A timer that has fired. It stores the group id and member id, since their keys may be reused
-/// before the removal's write fails.
-#[derive(Clone, Debug)]
-pub(in crate::group) struct FiredTimer {
-    pub(in crate::group) group: Box<str>,
-    member: Box<str>,
-    timeout: TimeoutKind,
-    epoch: i32,
-    /// The timer was for a revocation in an earlier member epoch, and removes no member.
-    pub(in crate::group) is_outdated: bool,
 }
 
 impl<K: GroupType> ModernGroupMut<'_, K> {
@@ -147,189 +131,6 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
         }
         self.write(Change::TargetMetadata(Some((self.group.epoch(), self.time))));
         self.journal.split_point();
-    }
-
-    pub(in crate::group) fn set_timer(&mut self, key: MemberKey, timeout: TimeoutKind, ms: i32) {
-        let Some(member) = self.group.member_mut(key) else {
-            return debug_assert!(false, "only members have timers");
-        };
-        let at = self.now.saturating_add(ms.into());
-        self.timers.set(member.timers.slot(timeout), TimerKey::Member(self.key, key, timeout), at);
-    }
-
-    pub(in crate::group) fn cancel_timer(&mut self, member: MemberKey, timeout: TimeoutKind) {
-        if let Some(member) = self.group.member_mut(member) {
-            self.timers.cancel(member.timers.slot(timeout));
-        }
-    }
-
-    /// Restarts a member's session timeout.
-    ///
-    /// Deviation: a classic member always has its own session timeout. After a load Kafka uses the
-    /// group's.
-    pub(in crate::group) fn renew_session(&mut self, key: MemberKey) {
-        let classic =
-            self.group.member(key).and_then(|it| it.metadata().classic_session_timeout_ms());
-        let ms = classic.unwrap_or(self.settings.session_timeout_ms);
-        self.set_timer(key, TimeoutKind::Session, ms);
-    }
-
-    /// Derives a member's timers from its state: always a session timer, and a rebalance timer
-    /// exactly while it revokes partitions. Timers that match the state keep their deadlines.
-    ///
-    /// Deviation: this also runs after a rollback. Kafka leaves the timers as the rolled-back
-    /// change set them, so members stay forever or are fenced spuriously.
-    pub(in crate::group) fn sync_timers(&mut self, key: MemberKey) {
-        if self.group.member(key).is_some_and(|member| member.timers.session.is_none()) {
-            self.renew_session(key);
-        }
-        self.sync_revocation_timer(key, false);
-    }
-
-    /// Starts or cancels the rebalance timer, as in [`sync_timers`](Self::sync_timers). `restarts`
-    /// restarts a running timer, for a new revocation.
-    ///
-    /// Deviation: a static member that has left temporarily gets no rebalance timer. After a load
-    /// Kafka may fence it long before its session expires.
-    pub(in crate::group) fn sync_revocation_timer(&mut self, key: MemberKey, restarts: bool) {
-        let Some(member) = self.group.member(key).filter(|it| !it.has_left_temporarily()) else {
-            return;
-        };
-        let (timers, assignment) = (&member.timers, member.assignment());
-        let is_running = timers.rebalance.is_some() && timers.rebalance_epoch == assignment.epoch();
-        if assignment.state() != MemberState::Unrevoked {
-            self.cancel_timer(key, TimeoutKind::Rebalance);
-        } else if (restarts || !is_running) && !member.metadata().is_classic() {
-            // A classic member has a join timer instead.
-            let ms = member.metadata().rebalance_timeout_ms();
-            self.start_revocation_timer(key, assignment.epoch(), ms);
-        }
-    }
-
-    fn start_revocation_timer(&mut self, key: MemberKey, epoch: i32, ms: i32) {
-        self.set_timer(key, TimeoutKind::Rebalance, ms);
-        if let Some(member) = self.group.member_mut(key) {
-            member.timers.rebalance_epoch = epoch;
-        }
-    }
-
-    /// Starts the timers of all members. Join timers are not persisted, so a classic member that
-    /// revokes partitions gets a rebalance timer too.
-    pub(in crate::group) fn start_timers_after_load(&mut self) {
-        for key in self.group.member_keys() {
-            self.sync_timers(key);
-            if let Some(member) = self.group.member(key)
-                && member.metadata().is_classic()
-                && member.assignment().state() == MemberState::Unrevoked
-                && !member.has_left_temporarily()
-            {
-                let ms = member.metadata().rebalance_timeout_ms();
-                self.start_revocation_timer(key, member.assignment().epoch(), ms);
-            }
-        }
-    }
-
-    /// Handles a timer that is due. Unless the timer is outdated, the caller removes the member.
-    pub(in crate::group) fn fire_timer(
-        &mut self,
-        key: MemberKey,
-        timeout: TimeoutKind,
-    ) -> Option<FiredTimer> {
-        match timeout {
-            TimeoutKind::Session | TimeoutKind::Rebalance => self.cancel_timer(key, timeout),
-            // Re-armed in case the removal's write times out and is rejected later.
-            TimeoutKind::Join | TimeoutKind::Sync => self.set_timer(key, timeout, REMOVAL_RETRY_MS),
-        }
-        let member = self.group.member(key)?;
-        let epoch = member.timers.rebalance_epoch;
-        let is_outdated = timeout == TimeoutKind::Rebalance && epoch != member.assignment().epoch();
-        Some(FiredTimer {
-            group: self.id.into(),
-            member: member.id().into(),
-            timeout,
-            epoch,
-            is_outdated,
-        })
-    }
-
-    /// Re-arms a fired timer whose member was not removed.
-    pub(in crate::group) fn retry_timer(&mut self, fired: &FiredTimer) {
-        match (self.group.find(&fired.member), fired.timeout) {
-            (Some(key), TimeoutKind::Rebalance) => {
-                self.start_revocation_timer(key, fired.epoch, REMOVAL_RETRY_MS);
-            }
-            // The member's `JoinGroup` or `SyncGroup` was committed, but its removal was not.
-            (Some(key), timeout @ (TimeoutKind::Join | TimeoutKind::Sync))
-                if self.group.member(key).is_some_and(|it| it.timers.get(timeout).is_none()) => {}
-            (Some(key), timeout) => self.set_timer(key, timeout, REMOVAL_RETRY_MS),
-            (None, _) => {}
-        }
-    }
-}
-
-#[derive(Clone, Debug, Default)]
-pub(in crate::group) struct MemberTimers {
-    session: Option<Timer>,
-    rebalance: Option<Timer>,
-    /// The member epoch that the `rebalance` timer was set for.
-    rebalance_epoch: i32,
-    /// The `JoinGroup` and `SyncGroup` deadlines of a classic member.
-    classic: Option<Box<[Option<Timer>; 2]>>,
-}
-
-impl MemberTimers {
-    pub(in crate::group) fn slot(&mut self, timeout: TimeoutKind) -> &mut Option<Timer> {
-        match timeout {
-            TimeoutKind::Session => &mut self.session,
-            TimeoutKind::Rebalance => &mut self.rebalance,
-            TimeoutKind::Join | TimeoutKind::Sync => {
-                let [join, sync] = &mut **self.classic.get_or_insert_default();
-                if timeout == TimeoutKind::Join { join } else { sync }
-            }
-        }
-    }
-
-    pub(in crate::group) fn get(&self, timeout: TimeoutKind) -> Option<&Timer> {
-        let [join, sync] = self.classic.as_deref().unwrap_or(&[None, None]);
-        match timeout {
-            TimeoutKind::Session => self.session.as_ref(),
-            TimeoutKind::Rebalance => self.rebalance.as_ref(),
-            TimeoutKind::Join => join.as_ref(),
-            TimeoutKind::Sync => sync.as_ref(),
-        }
-    }
-
-    /// The kinds of timers that may be set.
-    fn kinds(&self) -> impl Iterator<Item = TimeoutKind> + use<> {
-        let classic = self.classic.as_ref().map(|_| [TimeoutKind::Join, TimeoutKind::Sync]);
-        [TimeoutKind::Session, TimeoutKind::Rebalance]
-            .into_iter()
-            .chain(classic.into_iter().flatten())
-    }
-
-    pub(super) fn cancel(&mut self, timers: &mut Timers<TimerKey>) {
-        for timeout in self.kinds() {
-            timers.cancel(self.slot(timeout));
-        }
-    }
-
-    /// Re-queues the timers of a member that a rollback has restored. Overdue timers fire next.
-    pub(super) fn resume(
-        &mut self,
-        group: GroupKey,
-        member: MemberKey,
-        timers: &mut Timers<TimerKey>,
-    ) {
-        for timeout in self.kinds() {
-            timers.resume(self.slot(timeout), TimerKey::Member(group, member, timeout));
-        }
-    }
-
-    /// Takes over the session and rebalance timers of another member with the same id.
-    pub(super) fn inherit(&mut self, last: &Self, timers: &mut Timers<TimerKey>) {
-        let classic = self.classic.clone();
-        self.cancel(timers);
-        *self = Self { classic, ..*last };
     }
 }
 

@@ -276,10 +276,7 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
         let epoch = self.group.next_epoch()?;
         let mut ids: Vec<Box<str>> = Vec::new();
         for &key in members {
-            // A rollback derives these two timers from the records. The join and sync timers cannot
-            // be derived, so they stay set and are restored with the member.
-            self.cancel_timer(key, TimeoutKind::Session);
-            self.cancel_timer(key, TimeoutKind::Rebalance);
+            self.cancel_derived_timers(key);
             ids.extend(self.group.member(key).map(|member| member.id().into()));
         }
         sort(&mut ids);

@@ -9,21 +9,24 @@ mod group;
 mod handle;
 mod members;
 mod rollback;
+mod timers;
 
 pub use members::{MemberState, UnknownMemberState};
 
 pub(super) use config::{Bounded, ModernConfig, ModernSettings, NamedAssignor, config_names};
 pub(super) use group::{Change, FIRST_EPOCH, Member, ModernGroup, UndoEntry};
-pub(super) use handle::{Backoff, FiredTimer, ModernGroupMut};
+pub(super) use handle::{Backoff, ModernGroupMut};
 pub(super) use members::{
     JOIN_EPOCH, LEAVE_EPOCH, Removal, Requester, STATIC_LEAVE_EPOCH, is_blank,
 };
-pub(super) use rollback::{DroppedTimers, ModernUndo};
+pub(super) use rollback::ModernUndo;
+pub(super) use timers::{ClassicTimeouts, DroppedTimers, FiredTimer};
 
+use alloc::vec::Vec;
 use core::fmt;
 
 use crate::group::heap::HeapSize;
-use crate::group::runtime::{GroupLimit, Records};
+use crate::group::runtime::{GroupLimit, MemberKey, Records};
 use crate::group::subscriptions::{Subscriptions, UnusedHash};
 use crate::group_record::TextTooLong;
 use crate::topic::TopicName;
@@ -64,6 +67,11 @@ pub(super) trait GroupType: Clone + fmt::Debug + HeapSize {
     /// Whether the indexes agree with a recount of the members. It must not allocate.
     fn is_consistent(group: &ModernGroup<Self>) -> bool;
 
+    /// The classic members that have a join timer, although they do not have to rejoin.
+    fn needless_join_timers(_: &ModernGroup<Self>) -> Vec<MemberKey> {
+        Vec::new()
+    }
+
     /// The subscribed topics, including those that do not exist.
     fn topics(&self) -> impl Iterator<Item = &TopicName>;
 
@@ -92,6 +100,11 @@ pub(super) trait MetadataRecord: Clone + fmt::Debug + HeapSize {
 
     /// The session timeout of a member that uses the classic protocol.
     fn classic_session_timeout_ms(&self) -> Option<i32> {
+        None
+    }
+
+    /// The time within which a member that uses the classic protocol has to rejoin.
+    fn join_timeout_ms(&self) -> Option<i32> {
         None
     }
 

@@ -1,15 +1,11 @@
 //! Rolling back records, and reading a group as it was before them.
 
 use alloc::borrow::Cow;
-use alloc::boxed::Box;
-use alloc::vec::Vec;
 
 use super::group::{AssignmentState, Member, MemberField, ModernGroup, UndoEntry};
-use super::handle::{MemberTimers, ModernGroupMut};
 use super::{AssignmentRecord, GroupType, MetadataRecord};
 use crate::group::heap::{self, HeapSize};
-use crate::group::runtime::{GroupKey, MemberKey, TimeoutKind, Timer, TimerKey, Timers};
-use crate::sort::sort_by_key;
+use crate::group::runtime::{GroupKey, MemberKey};
 
 /// The undo entry of one record of a group.
 #[derive(Clone, Debug)]
@@ -47,15 +43,6 @@ impl<K: GroupType> HeapSize for ModernUndo<K> {
             }
         }
     }
-}
-
-/// The timers of a member whose join was rolled back. If the rollback restores an earlier member
-/// with the same member id, that member inherits them, so the client's last heartbeat still counts.
-#[derive(Clone, Debug)]
-pub(in crate::group) struct DroppedTimers {
-    pub(in crate::group) group: Box<str>,
-    member: Box<str>,
-    timers: MemberTimers,
 }
 
 impl<K: GroupType> ModernGroup<K> {
@@ -103,82 +90,5 @@ impl<K: GroupType> ModernGroup<K> {
         let epoch = AssignmentState::or_blank(current).epoch();
         let is_classic = metadata.is_some_and(MetadataRecord::is_classic);
         (metadata.is_some() || current.is_some()).then_some((epoch, is_classic))
-    }
-
-    /// Rolls back the latest record. If the record created a member, cancels and returns that
-    /// member's timers. If it deleted a member, resumes that member's timers.
-    pub(in crate::group) fn roll_back_with_timers(
-        &mut self,
-        group_id: &str,
-        undo: ModernUndo<K>,
-        timers: &mut Timers<TimerKey>,
-    ) -> Option<DroppedTimers> {
-        let mut dropped = None;
-        if let UndoEntry::MemberAdded(key) = undo.entry
-            && let Some(member) = self.member_mut(key)
-        {
-            // The timers of a classic member start only when its join is committed.
-            dropped = (!member.metadata().is_classic()).then(|| DroppedTimers {
-                group: group_id.into(),
-                member: member.id().into(),
-                timers: member.timers.clone(),
-            });
-            member.timers.cancel(timers);
-        }
-        let restored = undo.member().filter(|_| matches!(undo.entry, UndoEntry::MemberRemoved(..)));
-        self.roll_back(undo.entry);
-        if let Some((key, member)) = restored.and_then(|key| Some((key, self.member_mut(key)?))) {
-            member.timers.resume(undo.group, key, timers);
-        }
-        dropped
-    }
-
-    /// Gives a restored member the most recent timers of its member id.
-    pub(in crate::group) fn inherit_timers(
-        &mut self,
-        group: GroupKey,
-        dropped: &DroppedTimers,
-        timers: &mut Timers<TimerKey>,
-    ) {
-        if let Some(key) = self.find(&dropped.member)
-            && let Some(member) = self.member_mut(key)
-        {
-            member.timers.inherit(&dropped.timers, timers);
-            member.timers.resume(group, key, timers);
-        }
-    }
-
-    /// Queues the timers of the members of a group that a rollback has restored.
-    pub(in crate::group) fn resume_timers(
-        &mut self,
-        group: GroupKey,
-        timers: &mut Timers<TimerKey>,
-    ) {
-        for key in self.member_keys() {
-            if let Some(member) = self.member_mut(key) {
-                member.timers.resume(group, key, timers);
-            }
-        }
-    }
-
-    /// Returns the slot of a member's timer. `None` if the member was removed.
-    pub(in crate::group) fn timer(
-        &mut self,
-        key: MemberKey,
-        timeout: TimeoutKind,
-    ) -> Option<&mut Option<Timer>> {
-        self.member_mut(key).map(|member| member.timers.slot(timeout))
-    }
-}
-
-impl<K: GroupType> ModernGroupMut<'_, K> {
-    /// Re-derives the timers of `members`, or of all members if `None`, after a rollback.
-    pub(in crate::group) fn restore_timers(&mut self, members: Option<Vec<MemberKey>>) {
-        let mut members = members.unwrap_or_else(|| self.group.member_keys());
-        members.retain(|&key| self.group.is_member(key));
-        sort_by_key(&mut members, |&key| self.group.member(key).map(Member::id));
-        for key in members {
-            self.sync_timers(key);
-        }
     }
 }

@@ -130,7 +130,18 @@ pub(in crate::group) struct Quota {
     pub(in crate::group) loaded_bytes: usize,
 }
 
+/// The reserve above a limit of `bytes`.
+const fn reserve(bytes: usize) -> usize {
+    bytes / 8
+}
+
 impl Quota {
+    /// The bytes to charge for memory that an operation frees before it ends. The size of the
+    /// reserve is free, so that a full coordinator still reassigns its groups.
+    pub(in crate::group) const fn charge_for_temporary(&self, bytes: usize) -> usize {
+        bytes.saturating_sub(reserve(self.limits.max.bytes))
+    }
+
     /// Checks that the usage added by a request is within the limits. A request that adds no group,
     /// member or offset may exceed the byte limit by an eighth, so that existing groups can still
     /// rebalance and commit when new groups are rejected.
@@ -140,7 +151,7 @@ impl Quota {
             |used: usize, added: usize, max| added > 0 && used.saturating_add(added) > max;
         let bytes_max = if added == Usage::bytes(added.bytes) {
             let base = max.bytes.max(self.loaded_bytes);
-            base.saturating_add(base / 8)
+            base.saturating_add(reserve(base))
         } else {
             max.bytes
         };
