@@ -52,6 +52,11 @@ pub(crate) struct Log {
     // ]
 }
 
+/// Returns the name of a batch's object. The names of a log sort by offset.
+fn object_name(prefix: &str, base_offset: i64) -> String {
+    format!("{prefix}{base_offset:020}")
+}
+
 impl Log {
     pub(crate) fn open(store: &Store, topic: &str, partition: i32) -> io::Result<Self> {
         let prefix = format!("{topic}-{partition}-");
@@ -60,7 +65,8 @@ impl Log {
         let mut producers = BTreeMap::new();
         // ]
         // The prefix of partition 1 of topic `a` also matches the objects of a topic `a-1`.
-        for name in store.list(&prefix)?.into_iter().filter(|it| it.len() == prefix.len() + 20) {
+        let name_length = object_name(&prefix, 0).len();
+        for name in store.list(&prefix)?.into_iter().filter(|it| it.len() == name_length) {
             let object = store.get(&name)?;
             end += record_count(&object).ok_or(ErrorKind::InvalidData)?;
             objects.insert(end, name);
@@ -103,7 +109,7 @@ impl Log {
             batch.extend(entry.to_bytes());
         }
         // ]
-        let name = format!("{}{base_offset:020}", self.prefix);
+        let name = object_name(&self.prefix, base_offset);
         // If the object exists, another broker has become the partition's leader.
         store.put_if_absent(&name, &batch).map_err(|_| NOT_LEADER_OR_FOLLOWER)?;
         // [

@@ -75,7 +75,8 @@
 //!                 let marked = (partition.topic.as_str(), partition.partition, outcome);
 //!                 coordinator.marked(mark, [marked], env);
 //!             }
-//!             other => unimplemented!("{other:?}"),
+//!             // The enum is non-exhaustive. This version has no other output.
+//!             other => unreachable!("{other:?}"),
 //!         }
 //!     }
 //!     responses

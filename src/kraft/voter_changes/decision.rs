@@ -131,9 +131,14 @@ const ENDPOINTS_BYTES_MAX: usize = 128 << 10;
 fn check_endpoints(endpoints: &Endpoints) -> Result<(), ChangeError> {
     let strings = endpoints.iter().flat_map(|it| [it.listener.as_str(), it.host.as_str()]);
     let lengths = strings.map(str::len);
-    let total = Some(lengths.clone().sum()).filter(|&bytes| bytes > ENDPOINTS_BYTES_MAX);
-    let too_long = { lengths }.find(|&bytes| bytes > SHORT_STRING_MAX).or(total);
-    too_long.map_or(Ok(()), |bytes| Err(ChangeError::EndpointTooLong { bytes }))
+    let (longest, total) = (lengths.clone().max().unwrap_or_default(), lengths.sum());
+    if longest > SHORT_STRING_MAX {
+        Err(ChangeError::EndpointTooLong { bytes: longest })
+    } else if total > ENDPOINTS_BYTES_MAX {
+        Err(ChangeError::EndpointTooLong { bytes: total })
+    } else {
+        Ok(())
+    }
 }
 
 const fn check_voter_key(voter: ReplicaKey) -> Result<(), ChangeError> {
