@@ -19,7 +19,7 @@ pub const REFRESH_INTERVAL_MS: i64 = 2_147_483_647;
 pub struct GroupMetadata {
     epoch: i32,
     metadata_hash: MetadataHash,
-    /// `None` if a refresh was requested, or none took place yet.
+    /// `None` if a refresh was requested, or the hash was never computed.
     deadline: Option<RefreshDeadline>,
     /// A refresh set a deadline, but the write of its record failed.
     is_refresh_lost: bool,

@@ -131,7 +131,7 @@
 //! | topics or replicas have changed | [`image_changed`](GroupCoordinator::image_changed) |
 //! | topics were looked up for a [`ResolveRegexes`](GroupOutput::ResolveRegexes) output | [`resolved`](GroupCoordinator::resolved) |
 //! | after each call | [`poll`](GroupCoordinator::poll), and execute the [outputs](GroupOutput) in order |
-//! | the log has appended or refused a write | [`appended`](GroupCoordinator::appended) |
+//! | the log has appended or rejected a write | [`appended`](GroupCoordinator::appended) |
 //! | the high watermark has moved in the coordinator's leader epoch | [`committed`](GroupCoordinator::committed) |
 //! | [`next_deadline`](GroupCoordinator::next_deadline) is reached | [`handle_timeout`](GroupCoordinator::handle_timeout) |
 //! | an administrator sends a request | [`describe`](GroupCoordinator::describe), [`describe_consumer_group`](GroupCoordinator::describe_consumer_group), [`list`](GroupCoordinator::list), [`stats`](GroupCoordinator::stats), [`delete_groups`](GroupCoordinator::delete_groups) |
@@ -147,7 +147,7 @@
 //!
 //! The coordinator emits `tracing` events with structured fields: `INFO` for a rebalance with its
 //! reason, for a member that is removed and for deleted groups and offsets, `WARN` for a skipped
-//! record and a refused write, and `DEBUG` for a rejected request, whose client gets the error.
+//! record and a failed write, and `DEBUG` for a rejected request, whose client gets the error.
 //!
 //! What clients can create is limited: see [`GroupConfig`](GroupConfig#limits).
 //!

@@ -150,10 +150,10 @@ impl<'a> Subscription<'a> {
     /// [`TextTooLong`]. Nothing was written.
     pub fn encode(&self, out: &mut Vec<u8>) -> Result<(), TextTooLong> {
         let start = out.len();
-        self.put(out).inspect_err(|_| out.truncate(start))
+        self.encode_fields(out).inspect_err(|_| out.truncate(start))
     }
 
-    fn put(&self, out: &mut Vec<u8>) -> Result<(), TextTooLong> {
+    fn encode_fields(&self, out: &mut Vec<u8>) -> Result<(), TextTooLong> {
         out.extend_from_slice(&self.version.to_be_bytes());
         put_count(self.topics.len(), out);
         for topic in &self.topics {

@@ -7,7 +7,7 @@ use thiserror::Error;
 pub(super) const MIN_REFRESH_INTERVAL_MS: i64 = 10_000;
 
 /// The offset of the last metadata image with new topics. Keep one for each shard of a group
-/// coordinator. Regular expressions that were resolved against an older image are out of date.
+/// coordinator. Regular expressions that were resolved against an older image are stale.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NewTopics {
     /// `None` before the first image.
@@ -36,7 +36,7 @@ impl NewTopics {
 pub struct GroupRegexes {
     /// The count of distinct regexes that members subscribe to.
     pub subscribed: usize,
-    /// The number of regexes with a resolution.
+    /// The number of resolved regexes.
     pub resolved: usize,
     /// The offset of the image that the last resolution used, and the time at which it began.
     pub last_resolution: Option<(i64, Timestamp)>,
@@ -91,13 +91,13 @@ impl RegexRefresh {
         if group.subscribed == 0 || group.is_running {
             return false;
         }
-        let Some((offset, began)) = group.last_resolution else { return true };
-        if now <= began.saturating_add(MIN_REFRESH_INTERVAL_MS) {
+        let Some((offset, started_at)) = group.last_resolution else { return true };
+        if now <= started_at.saturating_add(MIN_REFRESH_INTERVAL_MS) {
             return false;
         }
         group.has_new
             || group.subscribed != group.resolved
             || topics.offset.is_some_and(|newest| offset < newest)
-            || now > began.saturating_add(self.interval_ms)
+            || now > started_at.saturating_add(self.interval_ms)
     }
 }

@@ -34,12 +34,12 @@ pub struct Subscriptions {
     topics: Registry<Topic>,
     groups: Registry<Group>,
     hasher: TopicHasher,
-    /// The offset of the last update's image.
+    /// The metadata image's offset at the last update.
     offset: i64,
     hash_count: u64,
     /// Counts updates, so that each update returns a group only once.
     update_id: u64,
-    // Buffers.
+    // Scratch buffers, reused between calls.
     new_topics: Vec<u32>,
     hash_input: Vec<u8>,
     affected: Vec<u32>,
@@ -74,12 +74,12 @@ struct Topic {
     name: TopicName,
     /// The keys of the groups that subscribe to the topic.
     groups: BTreeSet<u32>,
-    lookup: Lookup,
+    lookup: TopicLookup,
 }
 
 /// The cached lookup of a topic in the current image.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Lookup {
+enum TopicLookup {
     /// The topic has to be looked up.
     NotCached,
     /// The topic does not exist.
@@ -90,7 +90,7 @@ enum Lookup {
 
 impl Topic {
     fn new(name: &str) -> Self {
-        Self { name: name.into(), groups: BTreeSet::new(), lookup: Lookup::NotCached }
+        Self { name: name.into(), groups: BTreeSet::new(), lookup: TopicLookup::NotCached }
     }
 
     /// Looks the topic up, and caches the result unless `image` is older than the last update's
@@ -101,14 +101,14 @@ impl Topic {
         offset: i64,
         hasher: &mut TopicHasher,
         hash_count: &mut u64,
-    ) -> Lookup {
-        let lookup = image.topic_by_name(&self.name).map_or(Lookup::Missing, |topic| {
+    ) -> TopicLookup {
+        let lookup = image.topic_by_name(&self.name).map_or(TopicLookup::Missing, |topic| {
             *hash_count += 1;
             // The hasher's cached racks are from the last update's image.
-            let mut other = TopicHasher::new();
-            let hasher = if image.offset() == offset { hasher } else { &mut other };
+            let mut fresh_hasher = TopicHasher::new();
+            let hasher = if image.offset() == offset { hasher } else { &mut fresh_hasher };
             let (hash, brokers) = hasher.hash_with_cached_racks(image, topic);
-            Lookup::Exists { hash, brokers }
+            TopicLookup::Exists { hash, brokers }
         });
         if image.offset() >= offset {
             self.lookup = lookup;
@@ -118,8 +118,8 @@ impl Topic {
 
     const fn hash(&self) -> Option<TopicHash> {
         match self.lookup {
-            Lookup::Exists { hash, .. } => Some(hash),
-            Lookup::NotCached | Lookup::Missing => None,
+            TopicLookup::Exists { hash, .. } => Some(hash),
+            TopicLookup::NotCached | TopicLookup::Missing => None,
         }
     }
 }
@@ -198,20 +198,20 @@ impl Subscriptions {
             return hash;
         }
         hash_input.clear();
-        let mut is_current = true;
+        let mut is_cacheable = true;
         for &topic in &group.topics {
             let Some(topic) = topics.occupied_mut(topic) else { continue };
             let lookup = match topic.lookup {
-                Lookup::NotCached => topic.look_up(image, *offset, hasher, hash_count),
+                TopicLookup::NotCached => topic.look_up(image, *offset, hasher, hash_count),
                 lookup => lookup,
             };
-            is_current &= topic.lookup != Lookup::NotCached;
-            if let Lookup::Exists { hash, .. } = lookup {
+            is_cacheable &= topic.lookup != TopicLookup::NotCached;
+            if let TopicLookup::Exists { hash, .. } = lookup {
                 hash_input.extend_from_slice(&hash.as_i64().to_le_bytes());
             }
         }
         let hash = MetadataHash::of_bytes(hash_input);
-        group.metadata_hash = is_current.then_some(hash);
+        group.metadata_hash = is_cacheable.then_some(hash);
         hash
     }
 
@@ -258,7 +258,7 @@ impl Subscriptions {
         if !racks.is_empty() {
             self.invalidate_racks(racks, image);
         }
-        self.affected()
+        self.affected_group_ids()
     }
 
     /// Removes all hashes, and returns all groups. For an image that changed in unknown ways, as
@@ -273,7 +273,7 @@ impl Subscriptions {
         for topic in topics {
             self.invalidate(topic);
         }
-        self.affected()
+        self.affected_group_ids()
     }
 
     fn start_update(&mut self, offset: i64) {
@@ -282,15 +282,15 @@ impl Subscriptions {
         self.affected.clear();
     }
 
-    fn affected(&self) -> impl ExactSizeIterator<Item = &str> {
+    fn affected_group_ids(&self) -> impl ExactSizeIterator<Item = &str> {
         self.affected.iter().map(|&group| self.groups.get(group).map_or("", Named::name))
     }
 
-    /// Removes a topic's hash, and adds its groups to those that must refresh.
+    /// Invalidates a topic's cached hash, and adds its groups to `affected`.
     fn invalidate(&mut self, key: u32) {
         let Self { topics, groups, affected, update_id, .. } = self;
         let Some(topic) = topics.occupied_mut(key) else { return };
-        topic.lookup = Lookup::NotCached;
+        topic.lookup = TopicLookup::NotCached;
         for &group in &topic.groups {
             if let Some(entry) = groups.get_mut(group).filter(|it| it.update_id != *update_id) {
                 entry.update_id = *update_id;
@@ -303,33 +303,33 @@ impl Subscriptions {
         }
     }
 
-    fn invalidate_racks(&mut self, racks: &[i32], image: &(impl MetadataImage + ?Sized)) {
+    fn invalidate_racks(&mut self, broker_ids: &[i32], image: &(impl MetadataImage + ?Sized)) {
         self.hasher.clear_rack_cache();
-        let mut racks: Vec<_> = racks.into();
-        sort(&mut racks);
+        let mut broker_ids: Vec<_> = broker_ids.into();
+        sort(&mut broker_ids);
         let mut brokers = BrokerFilter::default();
-        for &broker in &racks {
+        for &broker in &broker_ids {
             brokers.insert(broker);
         }
         let has_replica = |topic: TopicView<'_>| {
             let mut partitions = 0..topic.partition_count();
             partitions.any(|partition| {
                 let replicas = topic.replicas(partition).unwrap_or_default();
-                replicas.iter().any(|broker| racks.binary_search(broker).is_ok())
+                replicas.iter().any(|broker| broker_ids.binary_search(broker).is_ok())
             })
         };
         let mut changed = Vec::new();
         for (key, topic) in self.topics.iter_mut() {
             let may_have_replica = match topic.lookup {
-                Lookup::NotCached => true,
-                Lookup::Missing => false,
-                Lookup::Exists { brokers: filter, .. } => filter.may_intersect(brokers),
+                TopicLookup::NotCached => true,
+                TopicLookup::Missing => false,
+                TopicLookup::Exists { brokers: filter, .. } => filter.may_intersect(brokers),
             };
             if may_have_replica && image.topic_by_name(&topic.name).is_some_and(has_replica) {
                 changed.push(key);
             }
         }
-        debug!(brokers = racks.len(), topics = changed.len(), "racks changed");
+        debug!(brokers = broker_ids.len(), topics = changed.len(), "racks changed");
         for topic in changed {
             self.invalidate(topic);
         }
@@ -338,7 +338,7 @@ impl Subscriptions {
     /// The topics of a group, existing or not, in the order of their UTF-16 code units.
     pub fn topics(&self, group: &str) -> impl Iterator<Item = &TopicName> {
         let group = self.groups.find(group).and_then(|key| self.groups.get(key));
-        group.into_iter().flat_map(|group| self.names(group))
+        group.into_iter().flat_map(|group| self.topic_names(group))
     }
 
     /// The groups that subscribe to a topic, existing or not, in a deterministic order.
@@ -374,7 +374,7 @@ impl Subscriptions {
         group: &str,
         name: &str,
         is_subscribed: bool,
-        mode: UnusedHash,
+        unused_hash: UnusedHash,
     ) {
         let key = self.groups.find_or_insert(group, || Group::new(group));
         let Self { groups, topics, .. } = self;
@@ -403,7 +403,7 @@ impl Subscriptions {
             groups.remove(key);
         }
         if let Some(topic) = removed {
-            self.unsubscribe(key, topic, mode);
+            self.unsubscribe(key, topic, unused_hash);
         }
     }
 
@@ -423,7 +423,7 @@ impl Subscriptions {
         &mut self,
         group: &str,
         topics: impl IntoIterator<Item = T>,
-        mode: UnusedHash,
+        unused_hash: UnusedHash,
     ) {
         let mut new_topics = mem::take(&mut self.new_topics);
         new_topics.clear();
@@ -433,12 +433,12 @@ impl Subscriptions {
         }
         new_topics.sort_unstable_by(|&a, &b| compare_by_name(&self.topics, a, b));
         new_topics.dedup();
-        self.set_topics(group, &new_topics, mode);
+        self.set_topics(group, &new_topics, unused_hash);
         self.new_topics = new_topics;
     }
 
     /// Sets the group's topics to these keys, which are sorted by topic name.
-    fn set_topics(&mut self, group: &str, new_topics: &[u32], mode: UnusedHash) {
+    fn set_topics(&mut self, group: &str, new_topics: &[u32], unused_hash: UnusedHash) {
         if new_topics.is_empty() && self.groups.find(group).is_none() {
             return;
         }
@@ -448,12 +448,12 @@ impl Subscriptions {
             return;
         }
         entry.metadata_hash = None;
-        let before = mem::replace(&mut entry.topics, new_topics.into());
-        let mut after = new_topics.iter().copied().peekable();
-        for old in before {
-            while after.next_if(|&new| compare_by_name(&self.topics, new, old).is_lt()).is_some() {}
-            if after.next_if_eq(&old).is_none() {
-                self.unsubscribe(key, old, mode);
+        let old_topics = mem::replace(&mut entry.topics, new_topics.into());
+        let mut rest = new_topics.iter().copied().peekable();
+        for old in old_topics {
+            while rest.next_if(|&new| compare_by_name(&self.topics, new, old).is_lt()).is_some() {}
+            if rest.next_if_eq(&old).is_none() {
+                self.unsubscribe(key, old, unused_hash);
             }
         }
         for &topic in new_topics {
@@ -466,16 +466,16 @@ impl Subscriptions {
         }
     }
 
-    fn unsubscribe(&mut self, group: u32, topic: u32, mode: UnusedHash) {
+    fn unsubscribe(&mut self, group: u32, topic: u32, unused_hash: UnusedHash) {
         let Some(entry) = self.topics.occupied_mut(topic) else { return };
         entry.groups.remove(&group);
-        let is_kept = mode == UnusedHash::Kept && entry.hash().is_some();
+        let is_kept = unused_hash == UnusedHash::Kept && entry.hash().is_some();
         if entry.groups.is_empty() && !is_kept {
             self.topics.remove(topic);
         }
     }
 
-    fn names(&self, group: &Group) -> impl Iterator<Item = &TopicName> {
+    fn topic_names(&self, group: &Group) -> impl Iterator<Item = &TopicName> {
         group.topics.iter().filter_map(|&topic| Some(&self.topics.get(topic)?.name))
     }
 
@@ -484,7 +484,7 @@ impl Subscriptions {
     pub fn export(&self) -> impl Iterator<Item = GroupSubscription> {
         self.groups.iter().map(|group| GroupSubscription {
             group: String::from(&*group.id),
-            topics: self.names(group).cloned().collect(),
+            topics: self.topic_names(group).cloned().collect(),
         })
     }
 

@@ -209,9 +209,9 @@ impl TopicHasher {
             self.replica_racks.clear();
             for &broker in topic.replicas(partition).unwrap_or_default() {
                 brokers.insert(broker);
-                self.replica_racks.extend(self.racks.of_broker(broker, image));
+                self.replica_racks.extend(self.racks.rack_key(broker, image));
             }
-            self.racks.put(&mut self.replica_racks, &mut self.buffer);
+            self.racks.append_racks(&mut self.replica_racks, &mut self.buffer);
         }
         let hash = streaming.map_or_else(
             || xxh3(&self.buffer),
@@ -325,7 +325,7 @@ impl RackCache {
 
     /// The key of a broker's rack. The image is read once for each broker.
     #[inline]
-    fn of_broker(&mut self, broker: i32, image: &(impl MetadataImage + ?Sized)) -> Option<usize> {
+    fn rack_key(&mut self, broker: i32, image: &(impl MetadataImage + ?Sized)) -> Option<usize> {
         if let Some(&rack) = self.of_broker.get(&broker) {
             return rack;
         }
@@ -357,18 +357,18 @@ impl RackCache {
 
     /// Appends the hashed bytes of a partition's racks to `out`. May reorder `racks`.
     #[inline]
-    fn put(&mut self, racks: &mut [usize], out: &mut Vec<u8>) {
+    fn append_racks(&mut self, racks: &mut [usize], out: &mut Vec<u8>) {
         let key = combination_key(racks);
         if let Some(range) = key.and_then(|key| self.combinations.get(&key)) {
             return out
                 .extend_from_slice(self.combination_bytes.get(range.clone()).unwrap_or_default());
         }
         racks.sort_unstable_by(|&a, &b| compare_names(self.name(a), self.name(b)));
-        let written = out.len();
+        let old_len = out.len();
         for rack in racks.iter().filter_map(|&index| self.racks.get(index)) {
             out.extend_from_slice(self.bytes.get(rack.bytes.clone()).unwrap_or_default());
         }
-        let (start, bytes) = (self.combination_bytes.len(), out.get(written..).unwrap_or_default());
+        let (start, bytes) = (self.combination_bytes.len(), out.get(old_len..).unwrap_or_default());
         let has_capacity = self.combinations.len() < COMBINATIONS_MAX
             && start + bytes.len() <= COMBINATION_BYTES_MAX;
         if let Some(key) = key.filter(|_| has_capacity) {

@@ -10,7 +10,7 @@ use super::owners::{MemberSet, NO_OWNER};
 
 /// Assigns and moves partitions, topic by topic, and tracks the members' sizes.
 pub(super) struct Balancer<'a> {
-    sizes: Sizes,
+    sizes: MemberSizes,
     /// The subscribers of the current topic, sorted by size.
     by_size: Vec<u32>,
     stacks: Stacks,
@@ -21,7 +21,12 @@ pub(super) struct Balancer<'a> {
 
 impl<'a> Balancer<'a> {
     pub(super) fn new(sizes: Vec<usize>) -> Self {
-        Self { sizes: Sizes(sizes), by_size: Vec::new(), stacks: Stacks::default(), cached: None }
+        Self {
+            sizes: MemberSizes(sizes),
+            by_size: Vec::new(),
+            stacks: Stacks::default(),
+            cached: None,
+        }
     }
 
     pub(super) fn into_sizes(self) -> Vec<usize> {
@@ -33,7 +38,7 @@ impl<'a> Balancer<'a> {
         if !owners.contains(&NO_OWNER) {
             return;
         }
-        let range = self.range(subscribers);
+        let range = self.size_range(subscribers);
         self.sizes.sort_by_size(subscribers, range, &mut self.by_size);
         let mut least_loaded = LeastLoaded::new(range);
         for owner in owners.iter_mut().filter(|owner| **owner == NO_OWNER) {
@@ -47,7 +52,7 @@ impl<'a> Balancer<'a> {
     /// their sizes differ by one or the most loaded have no partition of the topic left. Returns
     /// whether any partition moved.
     pub(super) fn balance(&mut self, subscribers: MemberSet<'a>, owners: &mut [u32]) -> bool {
-        let range = self.range(subscribers);
+        let range = self.size_range(subscribers);
         // A partition moves if and only if its owner's size exceeds the minimum size by two or
         // more.
         let can_give = |size| size > range.min + 1;
@@ -59,14 +64,14 @@ impl<'a> Balancer<'a> {
         let (mut most_loaded, mut least_loaded) =
             (MostLoaded::new(&self.by_size), LeastLoaded::new(range));
         while let Some(donor) = most_loaded.next(&self.by_size, &self.sizes)
-            && most_loaded.level > least_loaded.goal_size
+            && most_loaded.current_size > least_loaded.target_size
         {
             let Some(owner) = self.stacks.pop(donor).and_then(|top| owners.get_mut(top)) else {
                 most_loaded.exclude(&mut self.by_size);
                 continue;
             };
             match least_loaded.next(&self.by_size, &self.sizes) {
-                Some(receiver) if most_loaded.level > least_loaded.goal_size => {
+                Some(receiver) if most_loaded.current_size > least_loaded.target_size => {
                     self.sizes.transfer(owner, receiver);
                 }
                 _ => break,
@@ -76,10 +81,10 @@ impl<'a> Balancer<'a> {
         true
     }
 
-    fn range(&mut self, members: MemberSet<'a>) -> SizeRange {
+    fn size_range(&mut self, members: MemberSet<'a>) -> SizeRange {
         match self.cached {
             Some((cached, range)) if cached == members => range,
-            _ => self.cached.insert((members, self.sizes.range(members))).1,
+            _ => self.cached.insert((members, self.sizes.size_range(members))).1,
         }
     }
 }
@@ -91,10 +96,10 @@ struct SizeRange {
     max: usize,
 }
 
-/// The size of each member.
-struct Sizes(Vec<usize>);
+/// The number of partitions assigned to each member.
+struct MemberSizes(Vec<usize>);
 
-impl Sizes {
+impl MemberSizes {
     fn of(&self, member: u32) -> usize {
         self.0.get(member as usize).copied().unwrap_or_default()
     }
@@ -109,7 +114,7 @@ impl Sizes {
         }
     }
 
-    fn range(&self, members: MemberSet<'_>) -> SizeRange {
+    fn size_range(&self, members: MemberSet<'_>) -> SizeRange {
         let sizes = members.iter().map(|member| self.of(member));
         let (min, max) =
             sizes.fold((usize::MAX, 0), |(min, max), size| (min.min(size), max.max(size)));
@@ -118,49 +123,50 @@ impl Sizes {
 
     /// Sorts members by size, then by index.
     fn sort_by_size(&self, members: MemberSet<'_>, range: SizeRange, by_size: &mut Vec<u32>) {
-        let level = |member| self.of(member) - range.min;
-        let levels = range.max - range.min + 1;
+        let bucket_of = |member| self.of(member) - range.min;
+        let bucket_count = range.max - range.min + 1;
         // A counting sort is faster only if many members have the same size. The loops use
         // `for_each`, which iterates over the bitset word by word.
-        if levels > members.len() / 8 {
+        if bucket_count > members.len() / 8 {
             by_size.clear();
             by_size.reserve(members.len());
             members.iter().for_each(|member| by_size.push(member));
             by_size.sort_by_key(|&member| self.of(member));
             return;
         }
-        let mut lengths = vec![0; levels];
+        let mut lengths = vec![0; bucket_count];
         members.iter().for_each(|member| {
-            if let Some(length) = lengths.get_mut(level(member)) {
+            if let Some(length) = lengths.get_mut(bucket_of(member)) {
                 *length += 1;
             }
         });
         let mut sorted = Buckets::new(lengths);
-        members.iter().for_each(|member| sorted.push(level(member), member));
+        members.iter().for_each(|member| sorted.push(bucket_of(member), member));
         *by_size = sorted.items;
     }
 }
 
 /// Iterates over the least loaded members of a list sorted by size. Yields the members that receive
-/// a partition: size by size from the lowest, each member once per size.
+/// a partition, in ascending order of size, each member once per size.
 struct LeastLoaded {
     end: usize,
     next: usize,
     /// The size to which the members before `end` are being raised.
-    goal_size: usize,
+    target_size: usize,
 }
 
 impl LeastLoaded {
     fn new(range: SizeRange) -> Self {
-        Self { end: 0, next: 0, goal_size: range.min }
+        Self { end: 0, next: 0, target_size: range.min }
     }
 
-    fn next(&mut self, by_size: &[u32], sizes: &Sizes) -> Option<u32> {
+    fn next(&mut self, by_size: &[u32], sizes: &MemberSizes) -> Option<u32> {
         if self.next >= self.end {
-            while by_size.get(self.end).is_some_and(|&member| sizes.of(member) == self.goal_size) {
+            while by_size.get(self.end).is_some_and(|&member| sizes.of(member) == self.target_size)
+            {
                 self.end += 1;
             }
-            self.goal_size += 1;
+            self.target_size += 1;
             self.next = 0;
         }
         self.next += 1;
@@ -169,30 +175,30 @@ impl LeastLoaded {
 }
 
 /// Iterates over the most loaded members of a list sorted by size. Yields the members that give up
-/// a partition: size by size from the highest.
+/// a partition, in descending order of size.
 struct MostLoaded {
     start: usize,
     end: usize,
     /// The position of the member that was yielded last.
     last: usize,
     /// The size from which the members in `start..end` are being lowered.
-    level: usize,
+    current_size: usize,
 }
 
 impl MostLoaded {
     fn new(by_size: &[u32]) -> Self {
-        Self { start: by_size.len(), end: by_size.len(), last: by_size.len(), level: 0 }
+        Self { start: by_size.len(), end: by_size.len(), last: by_size.len(), current_size: 0 }
     }
 
-    fn next(&mut self, by_size: &[u32], sizes: &Sizes) -> Option<u32> {
+    fn next(&mut self, by_size: &[u32], sizes: &MemberSizes) -> Option<u32> {
         if self.last <= self.start {
-            let before = |start: usize| Some(sizes.of(*by_size.get(start.checked_sub(1)?)?));
-            self.level = if self.start < self.end {
-                self.level.checked_sub(1)?
+            let size_before = |start: usize| Some(sizes.of(*by_size.get(start.checked_sub(1)?)?));
+            self.current_size = if self.start < self.end {
+                self.current_size.checked_sub(1)?
             } else {
-                before(self.start)?
+                size_before(self.start)?
             };
-            while before(self.start) == Some(self.level) {
+            while size_before(self.start) == Some(self.current_size) {
                 self.start -= 1;
             }
             self.last = self.end;
@@ -221,12 +227,12 @@ struct Stacks {
 }
 
 impl Stacks {
-    /// No partition.
+    /// The end of a linked list.
     const NO_PARTITION: u32 = u32::MAX;
 
-    /// Builds the stacks for a topic. `members` is the size of the group.
-    fn fill(&mut self, members: usize, subscribers: &[u32], owners: &[u32]) {
-        self.tops.resize(members, Self::NO_PARTITION);
+    /// Builds the stacks for a topic. `member_count` is the size of the whole group.
+    fn fill(&mut self, member_count: usize, subscribers: &[u32], owners: &[u32]) {
+        self.tops.resize(member_count, Self::NO_PARTITION);
         for &member in subscribers {
             if let Some(top) = self.tops.get_mut(member as usize) {
                 *top = Self::NO_PARTITION;

@@ -10,7 +10,7 @@ use crate::sort::sort;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::group) struct Buckets<T> {
     pub(super) items: Vec<T>,
-    /// Where the next item of each bucket goes; once the bucket is full, where it ends.
+    /// For each bucket, the index of its next item, which is its end once the bucket is full.
     pub(super) ends: Vec<usize>,
 }
 
@@ -23,10 +23,10 @@ impl<T: Clone + Default> Buckets<T> {
 
     pub(in crate::group) fn push(&mut self, bucket: usize, item: T) {
         if let Some(end) = self.ends.get_mut(bucket)
-            && let Some(index) = self.items.get_mut(*end)
+            && let Some(slot) = self.items.get_mut(*end)
         {
             *end += 1;
-            *index = item;
+            *slot = item;
         }
     }
 

@@ -125,8 +125,8 @@ impl GroupAssignment {
     /// Duplicates within a list are dropped.
     pub fn new<P: IntoIterator<Item = (u32, i32)>>(parts: impl IntoIterator<Item = P>) -> Self {
         let mut assignment = Self::default();
-        for part in parts {
-            assignment.0.push_set(part);
+        for partitions in parts {
+            assignment.0.push_set(partitions);
         }
         assignment
     }

@@ -1,4 +1,4 @@
-//! The owner of each partition and the subscribers of each topic while an assignment is made.
+//! The owner of each partition and the subscribers of each topic, while an assignor runs.
 //!
 //! A large group has many more subscriptions than partitions. They are read once, into a bitset for
 //! each topic. A bitset omits its zero words, so that memory is bounded by subscriptions and not by
@@ -56,13 +56,13 @@ impl Owners {
 
     /// Groups the partitions by member. `sizes` has each member's partition count.
     pub(super) fn into_assignment(self, sizes: Vec<usize>) -> GroupAssignment {
-        let mut parts = Buckets::new(sizes);
+        let mut by_member = Buckets::new(sizes);
         for (topic, range) in (0..).zip(self.topics) {
             for (partition, &owner) in (0..).zip(self.owners.get(range).unwrap_or_default()) {
-                parts.push(owner as usize, (topic, partition));
+                by_member.push(owner as usize, (topic, partition));
             }
         }
-        GroupAssignment(parts)
+        GroupAssignment(by_member)
     }
 }
 
@@ -196,19 +196,19 @@ impl<'a> MemberSet<'a> {
         })
     }
 
-    pub(super) fn cursor(self) -> Cursor<'a> {
+    pub(super) fn cursor(self) -> MemberCursor<'a> {
         let (&word, rest) = self.words.split_first().unwrap_or((&BitsetWord::END, &[]));
-        Cursor { word, rest }
+        MemberCursor { word, rest }
     }
 }
 
 /// Looks up members of a set in ascending order, in one pass over the set.
-pub(super) struct Cursor<'a> {
+pub(super) struct MemberCursor<'a> {
     word: BitsetWord,
     rest: &'a [BitsetWord],
 }
 
-impl Cursor<'_> {
+impl MemberCursor<'_> {
     /// Advances to a member index. Returns whether the set contains that member.
     pub(super) fn seek(&mut self, member: u32) -> bool {
         let (index, bit) = (member / u64::BITS, member % u64::BITS);

@@ -12,7 +12,7 @@ pub(super) fn assign(group: &GroupSpec<'_>) -> Result<GroupAssignment, AssignorE
     let subscribers = count_subscribers(group.topics, group.members)?;
     let mut owners = Owners::new(group.topics, &subscribers);
     let mut order: Vec<(u32, &MemberSpec<'_>)> = (0..).zip(group.members).collect();
-    order.sort_by(|(_, one), (_, other)| compare(one, other));
+    order.sort_by(|(_, one), (_, other)| compare_members(one, other));
     let mut splitters: Vec<RangeSplitter<'_>> = owners
         .by_topic()
         .zip(subscribers)
@@ -38,7 +38,7 @@ struct RangeSplitter<'a> {
     /// The owners of the partitions that are not in a range yet.
     unassigned: &'a mut [u32],
     min_quota: usize,
-    /// How many of the next ranges get one partition more than the share.
+    /// How many of the next ranges get one partition more than `min_quota`.
     extra: usize,
 }
 
@@ -60,7 +60,7 @@ impl<'a> RangeSplitter<'a> {
 
 /// Orders static members first, by instance id, then dynamic members by member id. Strings compare
 /// as in Java.
-fn compare(one: &MemberSpec<'_>, other: &MemberSpec<'_>) -> Ordering {
+fn compare_members(one: &MemberSpec<'_>, other: &MemberSpec<'_>) -> Ordering {
     match (one.instance_id, other.instance_id) {
         (Some(one), Some(other)) => compare_names(one, other),
         (Some(_), None) => Ordering::Less,

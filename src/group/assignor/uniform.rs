@@ -21,11 +21,11 @@ pub(super) fn assign_homogeneous(group: &GroupSpec<'_>) -> Result<GroupAssignmen
     // The number of members that get one extra partition.
     let mut extra = owners.len() % members.len();
     let mut sizes = vec![min_quota; members.len()];
-    let mut surplus = Vec::new();
+    let mut over_quota = Vec::new();
     let mut unfilled = Vec::new();
     for ((index, member), size) in (0..).zip(members).zip(&mut sizes) {
         let quota = min_quota + usize::from(extra > 0);
-        let owned = keep_owned(&mut owners, index, member.owned, quota, &mut surplus);
+        let owned = retain_owned(&mut owners, index, member.owned, quota, &mut over_quota);
         // A member that does not already own an extra partition leaves it to a later member that
         // may own one, unless every remaining member has to take an extra partition.
         if extra > 0 && (owned > min_quota || members.len() - index as usize <= extra) {
@@ -36,18 +36,18 @@ pub(super) fn assign_homogeneous(group: &GroupSpec<'_>) -> Result<GroupAssignmen
             unfilled.push((index, *size - owned));
         }
     }
-    fill(&mut owners.owners, &unfilled, &surplus);
+    assign_remaining(&mut owners.owners, &unfilled, &over_quota);
     Ok(owners.into_assignment(sizes))
 }
 
-/// Lets a member keep the first `quota` partitions that it owns, and returns how many it keeps. The
-/// indexes of its other partitions go to `surplus`.
-fn keep_owned(
+/// Retains the first `quota` partitions that a member owns, and returns how many it retains. The
+/// indexes of its other partitions are pushed to `over_quota`.
+fn retain_owned(
     owners: &mut Owners,
     member: u32,
     owned: &[(u32, &[i32])],
     quota: usize,
-    surplus: &mut Vec<usize>,
+    over_quota: &mut Vec<usize>,
 ) -> usize {
     let mut remaining = quota;
     for &(topic, partitions) in owned {
@@ -55,7 +55,7 @@ fn keep_owned(
         for &partition in partitions {
             let Some(partition) = claim(owners, partition, member) else { continue };
             match remaining {
-                0 => surplus.push(start + partition),
+                0 => over_quota.push(start + partition),
                 _ => remaining -= 1,
             }
         }
@@ -64,16 +64,17 @@ fn keep_owned(
 }
 
 /// Fills each member in `unfilled` up to its quota: first with the unassigned partitions in order,
-/// then with the surplus of other members.
-fn fill(owners: &mut [u32], unfilled: &[(u32, usize)], surplus: &[usize]) {
+/// then with the partitions that other members own over their quota.
+fn assign_remaining(owners: &mut [u32], unfilled: &[(u32, usize)], over_quota: &[usize]) {
     let needed: usize = unfilled.iter().map(|&(_, count)| count).sum();
     let mut receivers = unfilled.iter().flat_map(|&(member, count)| iter::repeat_n(member, count));
     // `take` ends the search at the last unassigned partition.
-    let free = owners.iter_mut().filter(|owner| **owner == NO_OWNER).take(needed - surplus.len());
-    for (owner, receiver) in free.zip(&mut receivers) {
+    let unassigned =
+        owners.iter_mut().filter(|owner| **owner == NO_OWNER).take(needed - over_quota.len());
+    for (owner, receiver) in unassigned.zip(&mut receivers) {
         *owner = receiver;
     }
-    for (&index, receiver) in surplus.iter().zip(receivers) {
+    for (&index, receiver) in over_quota.iter().zip(receivers) {
         if let Some(owner) = owners.get_mut(index) {
             *owner = receiver;
         }
@@ -91,7 +92,7 @@ pub(super) fn assign_heterogeneous(
 ) -> Result<GroupAssignment, AssignorError> {
     let subscribers = Subscribers::new(group)?;
     let mut owners = Owners::new(group.topics, &subscribers.counts);
-    let sizes = keep_subscribed(group, &subscribers, &mut owners);
+    let sizes = retain_subscribed(group, &subscribers, &mut owners);
     let has_unassigned = sizes.iter().sum::<usize>() < owners.len();
     let mut balancer = Balancer::new(sizes);
 
@@ -110,7 +111,7 @@ pub(super) fn assign_heterogeneous(
         }
     }
 
-    // The topic that was changed last: when it is reached again, nothing has moved since.
+    // The last topic in which a partition moved. The loop ends when it reaches that topic again.
     let mut last_changed = None;
     'rounds: for _ in 0..MAX_BALANCE_ROUNDS {
         for (index, topic) in topics.iter_mut().enumerate() {
@@ -128,7 +129,7 @@ pub(super) fn assign_heterogeneous(
 
 /// Lets members keep the partitions that they own of topics that they still subscribe to. Returns
 /// each member's partition count.
-fn keep_subscribed(
+fn retain_subscribed(
     group: &GroupSpec<'_>,
     subscribers: &Subscribers,
     owners: &mut Owners,

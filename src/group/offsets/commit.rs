@@ -4,7 +4,7 @@ use tracing::debug;
 
 use super::pages::{OffsetMetadata, PAGE_BYTES, Slot};
 use super::request::{
-    Caller, CommitOffsets, OffsetToCommit, OffsetsError, Producer, RefusedPartitions, is_same,
+    Caller, CommitOffsets, OffsetToCommit, OffsetsError, Producer, RefusedPartitions, is_same_str,
 };
 use super::store::{Key, OffsetStore, PENDING_OFFSET_BYTES};
 use super::view::{ClassicState, ClassicView, ConsumerView, ExpiryBase, GroupView, MemberView};
@@ -20,10 +20,10 @@ const RECORD_BYTES: usize = 80;
 
 /// The error of a commit whose batch is too large for any log. The request has the group id and
 /// topic name once, but each record repeats them, so the size is checked while encoding.
-const TOO_LARGE: OffsetsError =
+const BATCH_TOO_LARGE: OffsetsError =
     OffsetsError::NotWritten { code: WriteFailure::Rejected(ErrorCode::MessageTooLarge).code() };
 
-/// The inputs of a commit in addition to its request and its group.
+/// The inputs of a commit other than its request and its group.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::group) struct CommitContext {
     /// The producer of a transactional commit.
@@ -59,57 +59,64 @@ impl OffsetStore {
     ) -> Result<(RefusedPartitions, bool), OffsetsError> {
         let (producer_id, time) = (context.producer.map(|producer| producer.id), context.time);
         let group_id = Text::from(commit.group_id);
-        let found = self.find(group_id);
+        let existing_key = self.find_group(group_id);
         let is_simple = group.is_none() && self.group_exists(group_id);
         let group = group.or_else(|| is_simple.then_some(&GroupView::SIMPLE));
-        let log = |error: &OffsetsError| {
+        let log_error = |error: &OffsetsError| {
             let (group, member) = (commit.group_id, commit.caller.member_id);
             debug!(group, member, %error, "refused a commit");
         };
-        let permit = may_commit(group, &commit.caller, producer_id.is_some()).inspect_err(log)?;
+        let validator =
+            may_commit(group, &commit.caller, producer_id.is_some()).inspect_err(log_error)?;
         let new_group = if group.is_some() {
             Usage::NONE
         } else {
             let bytes = context.new_group_bytes + Self::new_group_bytes(commit.group_id);
             Usage { groups: 1, bytes, ..Usage::NONE }
         };
-        let growth = |group| self.growth(commit, group, producer_id.is_some()) + new_group;
+        let added_usage =
+            |group| self.added_usage(commit, group, producer_id.is_some()) + new_group;
         // Fast path: if the quota allows even counting all offsets as new, skip their lookups.
-        let checked =
-            context.quota.check(growth(None)).or_else(|_| context.quota.check(growth(found)));
-        checked.map_err(OffsetsError::Limit).inspect_err(log)?;
+        let checked = context
+            .quota
+            .check(added_usage(None))
+            .or_else(|_| context.quota.check(added_usage(existing_key)));
+        checked.map_err(OffsetsError::Limit).inspect_err(log_error)?;
         // Deviation: Kafka's sum overflows instead of saturating, so an offset that is to be kept
         // forever expires at once.
         let retention = commit.retention_ms.filter(|&ms| ms != -1 && producer_id.is_none());
         let expire_time = retention.map(|ms| time.saturating_add(ms));
 
         let mut rejected = RefusedPartitions::none(ErrorCode::OffsetMetadataTooLarge);
-        if found.is_none() {
+        if existing_key.is_none() {
             // A commit without records also creates the group, and `ListGroups` could not encode an
             // id that is too long.
             check_short_string(group_id.as_bytes(), "group id")?;
         }
-        let index = found.unwrap_or_else(|| self.entry(group_id));
-        self.set_created(index, true);
+        let group_key = existing_key.unwrap_or_else(|| self.intern_group(group_id));
+        self.set_created(group_key, true);
         records.reserve(commit.offsets.len(), RECORD_BYTES + commit.group_id.len());
         let (mut position, mut names_bytes_left) = (0, self.names_max_bytes);
-        for run in commit.offsets.chunk_by(shares_value) {
-            let [first, others @ ..] = run else { continue };
-            position += run.len();
+        for chunk in commit.offsets.chunk_by(has_same_topic_and_metadata) {
+            let [first, others @ ..] = chunk else { continue };
+            position += chunk.len();
             if exceeds_utf16_len(first.metadata, self.metadata_max) {
-                rejected.places.extend(position - run.len()..position);
+                rejected.places.extend(position - chunk.len()..position);
                 continue;
             }
             let key =
                 OffsetCommitKey { group_id, topic: first.topic.into(), partition: first.partition };
-            let value = value_of(first, time, expire_time);
-            let fields = |it| value_of(it, time, expire_time).partition_fields(it.partition);
-            permit.partition(first).inspect_err(log)?;
-            let names = run.len().saturating_mul(commit.group_id.len() + first.topic.len());
-            names_bytes_left = names_bytes_left.checked_sub(names).ok_or(TOO_LARGE)?;
+            let value = record_value(first, time, expire_time);
+            let fields = |it| record_value(it, time, expire_time).partition_fields(it.partition);
+            validator.partition(first).inspect_err(log_error)?;
+            let names = chunk.len().saturating_mul(commit.group_id.len() + first.topic.len());
+            names_bytes_left = names_bytes_left.checked_sub(names).ok_or(BATCH_TOO_LARGE)?;
             records.put_offsets(&key, &value, others.iter().map(fields))?;
-            others.iter().try_for_each(|offset| permit.partition(offset)).inspect_err(log)?;
-            self.write(index, key.topic, &value, run.iter().map(fields), producer_id);
+            others
+                .iter()
+                .try_for_each(|offset| validator.partition(offset))
+                .inspect_err(log_error)?;
+            self.apply_offsets(group_key, key.topic, &value, chunk.iter().map(fields), producer_id);
         }
         let is_written = commit.offsets.len() > rejected.places.len();
         if let Some(ExpiryBase::Since(since)) = group.map(GroupView::expiry_base) {
@@ -127,7 +134,7 @@ impl OffsetStore {
     }
 
     /// Returns the quota usage that a commit adds to the group with this key. O(partitions).
-    fn growth(
+    fn added_usage(
         &self,
         commit: &CommitOffsets<'_>,
         group: Option<u32>,
@@ -135,14 +142,14 @@ impl OffsetStore {
     ) -> Usage {
         let expires = commit.retention_ms.is_some_and(|ms| ms != -1);
         let same_page = |one: &OffsetToCommit<'_>, next: &OffsetToCommit<'_>| {
-            is_same(one.topic, next.topic) && Slot::share_page(one.partition, next.partition)
+            is_same_str(one.topic, next.topic) && Slot::share_page(one.partition, next.partition)
         };
         let (mut added, mut freed) = (Usage::NONE, 0);
-        for run in commit.offsets.chunk_by(same_page) {
-            let name = run.first().map_or("", |first| first.topic);
+        for chunk in commit.offsets.chunk_by(same_page) {
+            let name = chunk.first().map_or("", |first| first.topic);
             let keys = group.and_then(|group| Some((group, self.find_topic(name.into())?)));
             let before = added.offsets;
-            for offset in run {
+            for offset in chunk {
                 let partition = offset.partition;
                 let metadata_bytes = OffsetMetadata::bytes(offset.metadata.len(), expires);
                 added.bytes += metadata_bytes;
@@ -175,17 +182,17 @@ impl OffsetStore {
 
 /// Whether two offsets of one request differ only in partition, offset and leader epoch.
 #[inline]
-fn shares_value(one: &OffsetToCommit<'_>, other: &OffsetToCommit<'_>) -> bool {
+fn has_same_topic_and_metadata(one: &OffsetToCommit<'_>, other: &OffsetToCommit<'_>) -> bool {
     one.topic_id == other.topic_id
-        && is_same(one.topic, other.topic)
-        && is_same(one.metadata, other.metadata)
+        && is_same_str(one.topic, other.topic)
+        && is_same_str(one.metadata, other.metadata)
 }
 
 /// The value of an offset's record.
 ///
 /// Deviation: the record of an offset with an expire timestamp has no topic id or leader epoch.
 /// Kafka keeps both in memory until the partition is reloaded.
-fn value_of<'a>(
+fn record_value<'a>(
     offset: &OffsetToCommit<'a>,
     commit_time: Timestamp,
     expire_time: Option<Timestamp>,

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 
 use super::pages::Slot;
 use super::request::{
-    FetchOffsets, FetchedOffset, FetchedOffsets, OffsetToFetch, OffsetsError, is_same,
+    FetchOffsets, FetchedOffset, FetchedOffsets, OffsetToFetch, OffsetsError, is_same_str,
 };
 use super::store::{Key, OffsetStore};
 use super::view::{ClassicState, GroupView};
@@ -39,7 +39,7 @@ impl OffsetStore {
         let fetched =
             partitions.iter().map(|&OffsetToFetch { topic: name, topic_id, partition }| {
                 let topic = match last {
-                    Some((last, topic)) if is_same(last, name) => topic,
+                    Some((last, topic)) if is_same_str(last, name) => topic,
                     _ => last.insert((name, self.find_topic(name.into()))).1,
                 };
                 let key = Key { group: group?, topic: topic?, partition };
@@ -83,10 +83,10 @@ impl OffsetStore {
         require_stable: bool,
         image: Option<&dyn MetadataImage>,
     ) -> Vec<(Box<str>, i32, FetchedOffset)> {
-        let mut found = Vec::new();
-        let mut put = |key: Key, offset| {
+        let mut fetched = Vec::new();
+        let mut push = |key: Key, offset| {
             let topic = self.topic_name(key.topic).to_str_lossy().into();
-            found.push((topic, key.partition, offset));
+            fetched.push((topic, key.partition, offset));
         };
         let mut last = None;
         for (key, slot) in self.slots(group, None) {
@@ -102,14 +102,14 @@ impl OffsetStore {
                 }
             };
             if let Some(offset) = self.fetch_one(key, slot, topic_id, require_stable) {
-                put(key, offset);
+                push(key, offset);
             }
         }
         if require_stable {
-            self.pending_keys(group).for_each(|key| put(key, FetchedOffset::Unstable));
+            self.pending_keys(group).for_each(|key| push(key, FetchedOffset::Unstable));
         }
-        sort_by(&mut found, |one, other| (&one.0, one.1).cmp(&(&other.0, other.1)));
-        found
+        sort_by(&mut fetched, |one, other| (&one.0, one.1).cmp(&(&other.0, other.1)));
+        fetched
     }
 
     pub(in crate::group) fn inspect(&self) -> InspectOffsets {

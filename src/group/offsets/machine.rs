@@ -213,7 +213,7 @@ impl Offsets {
         now: Monotonic,
         time: Timestamp,
     ) {
-        self.write(request, commit, None, group, now, time);
+        self.commit_offsets(request, commit, None, group, now, time);
     }
 
     /// Handles `TxnOffsetCommit`, like
@@ -229,10 +229,10 @@ impl Offsets {
         now: Monotonic,
         time: Timestamp,
     ) {
-        self.write(request, commit, Some(producer), group, now, time);
+        self.commit_offsets(request, commit, Some(producer), group, now, time);
     }
 
-    fn write(
+    fn commit_offsets(
         &mut self,
         request: RequestId,
         commit: &CommitOffsets<'_>,
@@ -250,7 +250,7 @@ impl Offsets {
         if committed.as_ref().is_ok_and(|&(_, renews_session)| renews_session) {
             self.runtime.effects.push_back(OffsetsEffect::RenewSession { request });
         }
-        let response = OffsetsAnswer::Commit(committed.map(|(refused, _)| refused));
+        let response = OffsetsAnswer::Commit(committed.map(|(rejected, _)| rejected));
         self.finish_operation(context.write_kind(), request, response, now, time);
     }
 
@@ -281,7 +281,7 @@ impl Offsets {
         now: Monotonic,
         time: Timestamp,
     ) {
-        self.read(request, fetch, group, None, now, time);
+        self.fetch_offsets(request, fetch, group, None, now, time);
     }
 
     /// Like [`fetch`](Self::fetch), for a host that has the cluster's metadata. A fetch of all
@@ -295,10 +295,10 @@ impl Offsets {
         now: Monotonic,
         time: Timestamp,
     ) {
-        self.read(request, fetch, group, Some(image), now, time);
+        self.fetch_offsets(request, fetch, group, Some(image), now, time);
     }
 
-    fn read(
+    fn fetch_offsets(
         &mut self,
         request: RequestId,
         fetch: &FetchOffsets<'_>,

@@ -99,7 +99,7 @@
 //! | a producer commits offsets in a transaction, and the transaction ends | [`stage`](Offsets::stage), [`end_transaction`](Offsets::end_transaction) |
 //! | an administrator deletes offsets or a group | [`delete`](Offsets::delete), [`delete_group`](Offsets::delete_group). If that returns `true`, drop the host's group |
 //! | an administrator lists groups | [`groups`](Offsets::groups), for simple groups |
-//! | the log has appended or refused a write, the high watermark has moved | [`appended`](Offsets::appended), [`committed`](Offsets::committed) |
+//! | the log has appended or rejected a write, the high watermark has moved | [`appended`](Offsets::appended), [`committed`](Offsets::committed) |
 //! | topics are deleted | [`delete_topics`](Offsets::delete_topics) |
 //! | [`next_deadline`](Offsets::next_deadline) is reached | [`handle_timeout`](Offsets::handle_timeout) |
 //! | another broker is elected | [`close`](Offsets::close), then execute the remaining effects |

@@ -108,7 +108,7 @@ impl Pages {
             Self::One(current, slots) => (*current == key).then_some(slots)?,
             Self::Many(pages) => pages.get(&key)?,
         };
-        slots.get(find(slots, partition).ok()?)
+        slots.get(search_page(slots, partition).ok()?)
     }
 
     /// The page that a partition belongs in, if there is one.
@@ -148,7 +148,7 @@ impl Pages {
             Self::Many(pages) => pages.entry(key).or_default(),
         };
         let (is_new_page, before) = (slots.is_empty(), page_bytes(slots));
-        let index = find(slots, partition).unwrap_or_else(|index| {
+        let index = search_page(slots, partition).unwrap_or_else(|index| {
             if slots.len() == slots.capacity() {
                 slots.reserve_exact(additional().max(slots.len() / 8 + 1));
             }
@@ -163,7 +163,7 @@ impl Pages {
     /// its page was removed.
     pub(super) fn remove(&mut self, topic: u32, partition: i32, bytes: &mut usize) -> bool {
         let Some(slots) = self.page_mut(topic, partition) else { return false };
-        let Ok(index) = find(slots, partition) else { return false };
+        let Ok(index) = search_page(slots, partition) else { return false };
         slots.remove(index);
         if slots.len() <= slots.capacity() / 4 {
             *bytes -= shrink(slots);
@@ -210,19 +210,19 @@ const fn page_bytes(slots: &Vec<Slot>) -> usize {
     if slots.capacity() == 0 { 0 } else { PAGE_BYTES + slots.capacity() * size_of::<Slot>() }
 }
 
-/// The offset of a partition, if this page has one.
+/// The committed offset of a partition, if this page has one.
 #[inline]
-pub(super) fn committed_in(page: &mut [Slot], partition: i32) -> Option<&mut Slot> {
-    page.get_mut(find(page, partition).ok()?).filter(|slot| !slot.is_vacant())
+pub(super) fn committed_slot_mut(page: &mut [Slot], partition: i32) -> Option<&mut Slot> {
+    page.get_mut(search_page(page, partition).ok()?).filter(|slot| !slot.is_vacant())
 }
 
 /// Returns the index of a partition's slot in its page, or its insertion point. O(1) if the page
 /// has no gaps.
 #[inline]
-fn find(slots: &[Slot], partition: i32) -> Result<usize, usize> {
-    let guess = (partition & ((1 << PAGE_BITS) - 1)).cast_unsigned() as usize;
-    match slots.get(guess) {
-        Some(slot) if slot.partition == partition => Ok(guess),
+fn search_page(slots: &[Slot], partition: i32) -> Result<usize, usize> {
+    let dense_index = (partition & ((1 << PAGE_BITS) - 1)).cast_unsigned() as usize;
+    match slots.get(dense_index) {
+        Some(slot) if slot.partition == partition => Ok(dense_index),
         None if slots.last().is_none_or(|last| last.partition < partition) => Err(slots.len()),
         _ => slots.binary_search_by_key(&partition, |slot| slot.partition),
     }

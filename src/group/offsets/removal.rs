@@ -38,7 +38,7 @@ impl<U: HeapSize, T> Journal<U, T, OffsetStore> {
     /// Deletes all offsets of a group that is being deleted. O(offsets).
     pub(in crate::group) fn delete_group_offsets(&mut self, group_id: &str) {
         let mut keys = Vec::new();
-        if let Some(group) = self.store.find(group_id.into()) {
+        if let Some(group) = self.store.find_group(group_id.into()) {
             keys.extend(self.store.slots(group, None).map(|(key, _)| key));
             keys.extend(self.store.pending_keys(group));
         }
@@ -69,8 +69,8 @@ impl<U: HeapSize, T> Journal<U, T, OffsetStore> {
         if is_deleted {
             self.store.mark_deleted(group_id);
         } else {
-            if let Some(index) = self.store.find(group_id) {
-                self.store.reschedule_expiration(index);
+            if let Some(group_key) = self.store.find_group(group_id) {
+                self.store.reschedule_expiration(group_key);
             }
             self.store.schedule_if_empty(group_id, view);
         }
@@ -121,20 +121,20 @@ impl<U: HeapSize, T> Journal<U, T, OffsetStore> {
             },
             _ => {}
         }
-        let mut refused = RefusedPartitions::none(ErrorCode::GroupSubscribedToTopic);
-        let index = self.store.find(group_id.into());
+        let mut rejected = RefusedPartitions::none(ErrorCode::GroupSubscribedToTopic);
+        let group_key = self.store.find_group(group_id.into());
         let mut keys = Vec::new();
         for (position, &(topic, partition)) in partitions.iter().enumerate() {
             if group.is_some_and(|group| group.subscribes_to(topic)) {
-                refused.places.push(position);
-            } else if let Some(group) = index
+                rejected.places.push(position);
+            } else if let Some(group) = group_key
                 && let Some(topic) = self.store.find_topic(topic.into())
             {
                 keys.push(Key { group, topic, partition });
             }
         }
         self.delete_offsets(keys);
-        Ok(refused)
+        Ok(rejected)
     }
 }
 
@@ -168,21 +168,21 @@ impl OffsetStore {
         view: &GroupView<'_>,
         now: Timestamp,
     ) -> (Vec<Key>, bool) {
-        let Some(group) = self.find(group_id) else { return (Vec::new(), true) };
+        let Some(group) = self.find_group(group_id) else { return (Vec::new(), true) };
         let (base, mut all_expired) =
             (view.expiry_base(), self.pending_keys(group).next().is_none());
         let mut keys = Vec::new();
-        let mut subscribed: Option<(u32, bool)> = None;
+        let mut last_topic: Option<(u32, bool)> = None;
         for (key, slot) in self.slots(group, None).filter(|(_, slot)| !slot.is_vacant()) {
             let value = self.value(slot);
             let is_expired =
                 is_due(value.commit_time, value.expire_time, base, now, self.retention_ms)
                     && !self.has_pending(key)
-                    && !match subscribed {
+                    && !match last_topic {
                         Some((topic, is_subscribed)) if topic == key.topic => is_subscribed,
                         _ => {
                             let name = self.topic_name(key.topic).to_str_lossy();
-                            subscribed.insert((key.topic, view.subscribes_to(&name))).1
+                            last_topic.insert((key.topic, view.subscribes_to(&name))).1
                         }
                     };
             keys.extend(is_expired.then_some(key));
@@ -212,9 +212,9 @@ impl OffsetStore {
 
     /// Marks a group as deleted. Its offsets are deleted separately.
     pub(in crate::group) fn mark_deleted(&mut self, group_id: Text<'_>) {
-        if let Some(index) = self.find(group_id) {
-            self.set_created(index, false);
-            self.reschedule_expiration(index);
+        if let Some(group_key) = self.find_group(group_id) {
+            self.set_created(group_key, false);
+            self.reschedule_expiration(group_key);
         }
     }
 
@@ -225,9 +225,9 @@ impl OffsetStore {
     /// has a pending offset of the old topic. It writes a tombstone for the committed offset and
     /// one for each pending offset, although one is enough.
     fn keys_of_deleted_topics(&self, topics: &[(&str, TopicId)], match_zero_id: bool) -> Vec<Key> {
-        let known =
+        let interned =
             topics.iter().filter_map(|&(name, id)| Some((self.find_topic(name.into())?, id)));
-        let mut topics: Vec<(u32, TopicId)> = known.collect();
+        let mut topics: Vec<(u32, TopicId)> = interned.collect();
         sort(&mut topics);
         let names = topics.chunk_by(|one, next| one.0 == next.0).filter_map(<[_]>::first);
         let mut keys: Vec<Key> = names.flat_map(|&(topic, _)| self.keys_of_topic(topic)).collect();

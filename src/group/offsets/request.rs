@@ -242,7 +242,7 @@ impl OffsetsAnswer {
 
 /// Whether two strings of a request are equal. Equal topic names usually share one pointer.
 #[inline]
-pub(super) fn is_same(one: &str, other: &str) -> bool {
+pub(super) fn is_same_str(one: &str, other: &str) -> bool {
     core::ptr::eq(one, other) || one == other
 }
 

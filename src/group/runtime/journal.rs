@@ -161,7 +161,7 @@ pub(crate) struct Journal<U, T, S> {
     /// The records of the current operation.
     pub(crate) records: Records,
     current_span: UndoSpan,
-    /// Where the current operation will be split, and its last [split point](Self::split_point).
+    /// The chosen splits of the current operation, and its last [split point](Self::split_point).
     splits: Vec<Mark>,
     last_split_point: Mark,
     /// In order: the appended writes, the write in flight, and the writes not polled yet.
@@ -213,11 +213,11 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
     /// if its later records never reach the log. Only an operation that exceeds a batch is split.
     pub(crate) fn split_point(&mut self) {
         let undo = UndoSpan { store_end: self.store.position(), ..self.current_span };
-        let here = Mark { records: self.records.size(), undo };
+        let current = Mark { records: self.records.size(), undo };
         let start = self.splits.last().map(|split| split.records).unwrap_or_default();
-        let previous = mem::replace(&mut self.last_split_point, here);
-        let can_split = start != previous.records && previous.records != here.records;
-        if can_split && !self.fits_batch(here.records.minus(start)) {
+        let previous = mem::replace(&mut self.last_split_point, current);
+        let can_split = start != previous.records && previous.records != current.records;
+        if can_split && !self.fits_batch(current.records.minus(start)) {
             self.splits.push(previous);
         }
     }
@@ -242,8 +242,8 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
             Mark { undo: UndoSpan { store_end, ..UndoSpan::default() }, ..Mark::default() };
         let mut first_write = None;
         for split in splits {
-            let mut part = records.slice(start.records, split.records);
-            let id = self.enqueue(kind, timestamp, &mut part, split.undo_since(&start));
+            let mut chunk = records.slice(start.records, split.records);
+            let id = self.enqueue(kind, timestamp, &mut chunk, split.undo_since(&start));
             first_write.get_or_insert(id);
             start = split;
         }
@@ -330,8 +330,8 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
 
     /// The undo entries of the current operation, oldest first.
     pub(crate) fn current_undo(&mut self) -> impl Iterator<Item = &mut U> {
-        let others = self.undo.len() - self.current_span.entries;
-        self.undo.range_mut(others..)
+        let earlier_entries = self.undo.len() - self.current_span.entries;
+        self.undo.range_mut(earlier_entries..)
     }
 
     /// Drops the records of the current operation, and rolls the store back. Returns the undo
@@ -396,8 +396,8 @@ impl<U: HeapSize, T, S: UndoLog> Journal<U, T, S> {
             self.write_bytes -= write.record_bytes + write.undo.bytes;
             undo.extend(write.undo);
         }
-        let from = self.deferred.partition_point(|it| it.operation.last_write < id.0);
-        self.failed.extend(self.deferred.drain(from..).map(|deferred| {
+        let first_failed = self.deferred.partition_point(|it| it.operation.last_write < id.0);
+        self.failed.extend(self.deferred.drain(first_failed..).map(|deferred| {
             let has_records = deferred.operation.first_write.is_some_and(|first| first <= id.0);
             let failure = if has_records && !is_shared {
                 WriteFailure::Rejected(code)

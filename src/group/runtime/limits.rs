@@ -53,11 +53,11 @@ pub enum GroupLimit {
 }
 
 impl GroupLimit {
-    /// The error code: `COORDINATOR_NOT_AVAILABLE` for a backlog of writes, else `when_full`.
-    pub(in crate::group) const fn code(self, when_full: ErrorCode) -> ErrorCode {
+    /// The error code: `COORDINATOR_NOT_AVAILABLE` for a backlog of writes, else `default_code`.
+    pub(in crate::group) const fn code(self, default_code: ErrorCode) -> ErrorCode {
         match self {
             Self::PendingBytes { .. } => ErrorCode::CoordinatorNotAvailable,
-            _ => when_full,
+            _ => default_code,
         }
     }
 }
@@ -130,16 +130,16 @@ pub(in crate::group) struct Quota {
     pub(in crate::group) loaded_bytes: usize,
 }
 
-/// The reserve above a limit of `bytes`.
-const fn reserve(bytes: usize) -> usize {
+/// The bytes by which existing groups may exceed a limit of `bytes`.
+const fn headroom(bytes: usize) -> usize {
     bytes / 8
 }
 
 impl Quota {
-    /// The bytes to charge for memory that an operation frees before it ends. The size of the
-    /// reserve is free, so that a full coordinator still reassigns its groups.
+    /// The bytes to charge for memory that an operation frees before it ends. The headroom is not
+    /// charged, so that a coordinator at its memory limit can still compute target assignments.
     pub(in crate::group) const fn charge_for_temporary(&self, bytes: usize) -> usize {
-        bytes.saturating_sub(reserve(self.limits.max.bytes))
+        bytes.saturating_sub(headroom(self.limits.max.bytes))
     }
 
     /// Checks that the usage added by a request is within the limits. A request that adds no group,
@@ -151,7 +151,7 @@ impl Quota {
             |used: usize, added: usize, max| added > 0 && used.saturating_add(added) > max;
         let bytes_max = if added == Usage::bytes(added.bytes) {
             let base = max.bytes.max(self.loaded_bytes);
-            base.saturating_add(reserve(base))
+            base.saturating_add(headroom(base))
         } else {
             max.bytes
         };

@@ -160,8 +160,8 @@ impl Records {
         for fields in others {
             let partition = self.bytes.len() + (key_end - start) - size_of::<i32>();
             self.bytes.extend_from_within(start..end);
-            if let Some(place) = self.bytes.get_mut(partition..).and_then(<[u8]>::first_chunk_mut) {
-                fields.replace(value.version(), place);
+            if let Some(bytes) = self.bytes.get_mut(partition..).and_then(<[u8]>::first_chunk_mut) {
+                fields.replace(value.version(), bytes);
             }
             self.count += 1;
         }

@@ -1,5 +1,5 @@
-//! Topology descriptions (KIP-1331), which members push for tools to display, and the state of a
-//! streams group that the barrier in `crate::topology` reads and writes.
+//! Topology descriptions (KIP-1331), which members push for tools to display, and the epochs of a
+//! streams group that `crate::topology` reads and writes to track what the plugin has stored.
 
 use alloc::boxed::Box;
 use alloc::string::String;

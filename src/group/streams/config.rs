@@ -174,7 +174,7 @@ impl StreamsConfig {
         if !rack_aware_tags.is_empty() {
             assignment.push(config(RACK_AWARE_TAGS, rack_aware_tags.join(",")));
         }
-        let chosen =
+        let configured =
             self.assignors.iter().find(|it| Some(&*it.name) == overrides.assignor.as_deref());
         EffectiveConfig {
             modern: self.modern.with_overrides(
@@ -192,7 +192,7 @@ impl StreamsConfig {
                 .map_or(self.acceptable_recovery_lag, |lag| lag.max(0)),
             rack_aware_tags,
             assignment,
-            assignor: chosen.or_else(|| self.assignors.first()).cloned(),
+            assignor: configured.or_else(|| self.assignors.first()).cloned(),
         }
     }
 }

@@ -129,9 +129,10 @@ pub fn configure(
     partitions: impl Fn(&str) -> Option<i32>,
 ) -> Result<ConfiguredTopology, TopologyError> {
     check_unique_ids(topology)?;
-    let subtopologies = in_kafka_order(topology);
-    let mut plan = Planner { subtopologies, existing: &partitions, planned: BTreeMap::new() };
-    match plan.configure() {
+    let subtopologies = in_java_hash_map_order(topology);
+    let mut planner =
+        PartitionPlanner { subtopologies, existing_count: &partitions, planned: BTreeMap::new() };
+    match planner.configure() {
         Ok(configured) => Ok(configured),
         Err(PlanError::Invalid(error)) => Err(error),
         Err(PlanError::NotReady(status)) => Ok(ConfiguredTopology {
@@ -163,7 +164,7 @@ pub(super) fn has_duplicates(names: &mut dyn Iterator<Item = &str>) -> bool {
 
 /// Returns the subtopologies in the iteration order of a Java `HashMap` of their ids. The order
 /// affects partition counts, which must match the topics that Kafka has already created.
-fn in_kafka_order(topology: &StreamsTopology) -> Vec<&Subtopology> {
+fn in_java_hash_map_order(topology: &StreamsTopology) -> Vec<&Subtopology> {
     let buckets = (topology.subtopologies.len() * 4).div_ceil(3).next_power_of_two().max(16);
     let bucket = |subtopology: &Subtopology| {
         let hash = java_hash(&subtopology.id).cast_unsigned();
@@ -191,7 +192,7 @@ const fn incorrectly_partitioned(detail: String) -> PlanError {
 }
 
 /// Formats the first three names, and the count of the rest.
-fn summarize<'n>(mut names: impl ExactSizeIterator<Item = &'n str>) -> String {
+fn summarize_topics<'n>(mut names: impl ExactSizeIterator<Item = &'n str>) -> String {
     let first = names.by_ref().take(3).collect::<Vec<_>>().join(", ");
     match names.len() {
         0 => first,
@@ -201,22 +202,25 @@ fn summarize<'n>(mut names: impl ExactSizeIterator<Item = &'n str>) -> String {
 
 /// Returns the source and repartition topics of a copartition group; `None` if an index is out of
 /// range.
-fn copartition_topics<'t>(of: &'t Subtopology, group: &CopartitionGroup) -> Option<Vec<&'t str>> {
+fn copartition_topics<'t>(
+    subtopology: &'t Subtopology,
+    group: &CopartitionGroup,
+) -> Option<Vec<&'t str>> {
     let index = |index: &i16| usize::try_from(*index).ok();
-    let sources = group.source_topics.iter().map(|it| of.source_topics.get(index(it)?));
+    let sources = group.source_topics.iter().map(|it| subtopology.source_topics.get(index(it)?));
     let repartitions = { group.repartition_source_topics.iter() }
-        .map(|it| Some(&of.repartition_source_topics.get(index(it)?)?.name));
+        .map(|it| Some(&subtopology.repartition_source_topics.get(index(it)?)?.name));
     sources.chain(repartitions).map(|name| name.map(String::as_str)).collect()
 }
 
-struct Planner<'t> {
+struct PartitionPlanner<'t> {
     subtopologies: Vec<&'t Subtopology>,
-    existing: &'t dyn Fn(&str) -> Option<i32>,
+    existing_count: &'t dyn Fn(&str) -> Option<i32>,
     /// The partition counts of internal topics that are determined so far.
     planned: BTreeMap<&'t str, i32>,
 }
 
-impl<'t> Planner<'t> {
+impl<'t> PartitionPlanner<'t> {
     fn configure(&mut self) -> Result<ConfiguredTopology, PlanError> {
         let groups = self.subtopologies.iter().flat_map(|&subtopology| {
             subtopology.copartition_groups.iter().map(move |it| copartition_topics(subtopology, it))
@@ -225,12 +229,12 @@ impl<'t> Planner<'t> {
         let groups = groups.ok_or(TopologyError::Malformed("a copartition index out of range"))?;
         self.check_sources()?;
         self.plan_repartition_topics()?;
-        self.copartition(groups)?;
+        self.enforce_copartitioning(groups)?;
         let subtopologies = self.plan_tasks()?;
         let internal_topics = self.internal_topics()?;
-        let topics_to_create = self.missing(&internal_topics)?;
+        let topics_to_create = self.missing_topics(&internal_topics)?;
         let status = (!topics_to_create.is_empty()).then(|| {
-            let names = summarize(topics_to_create.iter().map(|topic| &*topic.name));
+            let names = summarize_topics(topics_to_create.iter().map(|topic| &*topic.name));
             let detail = format!("Internal topics are missing: {names}");
             Status { code: StatusCode::MissingInternalTopics, detail }
         });
@@ -245,8 +249,8 @@ impl<'t> Planner<'t> {
     }
 
     /// Returns the partition count of an existing topic, or else the planned count.
-    fn count(&self, topic: &str) -> Option<i32> {
-        (self.existing)(topic).or_else(|| self.planned.get(topic).copied())
+    fn partition_count(&self, topic: &str) -> Option<i32> {
+        (self.existing_count)(topic).or_else(|| self.planned.get(topic).copied())
     }
 
     fn repartition_topics(&self) -> impl Iterator<Item = &'t InternalTopic> {
@@ -256,11 +260,13 @@ impl<'t> Planner<'t> {
     fn check_sources(&self) -> Result<(), PlanError> {
         let sources = self.subtopologies.iter().flat_map(|it| &it.source_topics);
         let mut missing = BTreeSet::new();
-        missing.extend(sources.map(String::as_str).filter(|it| (self.existing)(it).is_none()));
+        missing
+            .extend(sources.map(String::as_str).filter(|it| (self.existing_count)(it).is_none()));
         if missing.is_empty() {
             return Ok(());
         }
-        let detail = format!("Source topics {} are missing.", summarize(missing.into_iter()));
+        let detail =
+            format!("Source topics {} are missing.", summarize_topics(missing.into_iter()));
         Err(PlanError::NotReady(Status { code: StatusCode::MissingSourceTopics, detail }))
     }
 
@@ -286,7 +292,8 @@ impl<'t> Planner<'t> {
         while let Some((round, index)) = visits.pop_first() {
             let subtopology = self.subtopologies.get(index).filter(|_| !done.contains(&index));
             let Some(&subtopology) = subtopology else { continue };
-            let sources = subtopology.source_topics.iter().map(|topic| (self.existing)(topic));
+            let sources =
+                subtopology.source_topics.iter().map(|topic| (self.existing_count)(topic));
             let repartitions = { subtopology.repartition_source_topics.iter() }
                 .map(|topic| self.planned.get(&*topic.name).copied());
             let Some(largest) = sources.chain(repartitions).flatten().max() else { continue };
@@ -314,7 +321,7 @@ impl<'t> Planner<'t> {
     /// Deviation: if the fixed partition counts in the topology differ, a copartition group with
     /// only repartition topics is checked only against its own fixed counts. Kafka never accepts
     /// such a topology.
-    fn copartition(&mut self, groups: Vec<Vec<&'t str>>) -> Result<(), PlanError> {
+    fn enforce_copartitioning(&mut self, groups: Vec<Vec<&'t str>>) -> Result<(), PlanError> {
         let (mut repartitions, mut fixed) = (BTreeSet::new(), BTreeSet::new());
         for topic in self.repartition_topics() {
             repartitions.insert(&*topic.name);
@@ -331,10 +338,10 @@ impl<'t> Planner<'t> {
                 Some(count) => Some(count),
                 None => self.common_count(&group_fixed)?,
             };
-            let largest = || internal.iter().filter_map(|topic| self.count(topic)).max();
+            let largest = || internal.iter().filter_map(|topic| self.partition_count(topic)).max();
             let Some(count) = required.or_else(largest) else { continue };
             for topic in group_fixed {
-                if let Some(own) = self.count(topic).filter(|&own| own != count) {
+                if let Some(own) = self.partition_count(topic).filter(|&own| own != count) {
                     return Err(incorrectly_partitioned(format!(
                         "Number of partitions [{own}] of repartition topic [{topic}] doesn't match \
                          number of partitions [{count}] of the source topic."
@@ -348,7 +355,7 @@ impl<'t> Planner<'t> {
 
     /// Returns the partition count that all of these topics share; `None` if there is no topic.
     fn common_count(&self, topics: &[&str]) -> Result<Option<i32>, PlanError> {
-        let counts = topics.iter().filter_map(|&topic| Some((topic, self.count(topic)?)));
+        let counts = topics.iter().filter_map(|&topic| Some((topic, self.partition_count(topic)?)));
         let mut counts: Vec<_> = counts.collect();
         let first = counts.first().map(|&(_, count)| count);
         if counts.iter().all(|&(_, count)| Some(count) == first) {
@@ -360,7 +367,7 @@ impl<'t> Planner<'t> {
             counts.iter().map(|(topic, count)| format!("{topic}={count}")).collect();
         Err(incorrectly_partitioned(format!(
             "Following topics do not have the same number of partitions: [{{{}}}]",
-            summarize(counts.iter().map(String::as_str))
+            summarize_topics(counts.iter().map(String::as_str))
         )))
     }
 
@@ -369,7 +376,7 @@ impl<'t> Planner<'t> {
         let (mut configured, mut changelogs) = (Vec::new(), Vec::new());
         for &subtopology in &self.subtopologies {
             let Subtopology { id, state_changelog_topics, .. } = subtopology;
-            let tasks = subtopology.inputs().filter_map(|topic| self.count(topic)).max();
+            let tasks = subtopology.inputs().filter_map(|topic| self.partition_count(topic)).max();
             let tasks = tasks.ok_or_else(|| TopologyError::NoInput(id.clone()))?;
             changelogs.extend(state_changelog_topics.iter().map(|topic| (&*topic.name, tasks)));
             let is_stateful = !state_changelog_topics.is_empty();
@@ -405,11 +412,14 @@ impl<'t> Planner<'t> {
     }
 
     /// Returns the internal topics to create, and checks the partition counts of existing topics.
-    fn missing(&self, topics: &[(&InternalTopic, i32)]) -> Result<Vec<InternalTopic>, PlanError> {
+    fn missing_topics(
+        &self,
+        topics: &[(&InternalTopic, i32)],
+    ) -> Result<Vec<InternalTopic>, PlanError> {
         let mut missing = Vec::new();
         for &(topic, partitions) in topics {
             let name = &topic.name;
-            match (self.existing)(name) {
+            match (self.existing_count)(name) {
                 Some(found) if found == partitions => {}
                 Some(found) => {
                     return Err(incorrectly_partitioned(format!(
@@ -452,7 +462,7 @@ impl Topology {
         let mut required_topics = BTreeSet::new();
         required_topics.extend(value.required_topics().map(TopicName::from));
         let (mut inputs, mut readers) = (BTreeMap::new(), BTreeMap::new());
-        for subtopology in in_kafka_order(&value) {
+        for subtopology in in_java_hash_map_order(&value) {
             let id = Arc::<str>::from(&*subtopology.id);
             let mut topics = BTreeSet::new();
             topics.extend(subtopology.inputs().filter_map(|it| required_topics.get(it)).cloned());
@@ -471,7 +481,7 @@ impl Topology {
     }
 
     /// The subtopology whose tasks commit the offsets of a topic. O(log topics).
-    pub(super) fn reader(&self, topic: &str) -> Option<&str> {
+    pub(super) fn subtopology_reading(&self, topic: &str) -> Option<&str> {
         self.readers.get(topic).map(|id| &**id)
     }
 

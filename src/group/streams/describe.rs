@@ -137,13 +137,13 @@ impl StreamsGroup {
         let configured = configuration.and_then(|it| it.topology.as_ref().ok());
         let counts =
             configured.filter(|it| it.is_ready()).map_or(&[][..], |it| &it.internal_topics);
-        let names = |names: &[String]| {
+        let sorted_names = |names: &[String]| {
             let mut names = names.to_vec();
             sort(&mut names);
             names.dedup();
             names
         };
-        let topics = |topics: &[InternalTopic]| {
+        let sorted_topics = |topics: &[InternalTopic]| {
             let mut topics = topics.to_vec();
             for topic in &mut topics {
                 let index = counts.binary_search_by(|(name, _)| name.cmp(&topic.name));
@@ -157,10 +157,10 @@ impl StreamsGroup {
         let subtopologies = self.typed.topology.iter().flat_map(|it| sorted_by_id(&it.value));
         let described = subtopologies.map(|subtopology| Subtopology {
             id: subtopology.id.clone(),
-            source_topics: names(&subtopology.source_topics),
-            state_changelog_topics: topics(&subtopology.state_changelog_topics),
-            repartition_sink_topics: names(&subtopology.repartition_sink_topics),
-            repartition_source_topics: topics(&subtopology.repartition_source_topics),
+            source_topics: sorted_names(&subtopology.source_topics),
+            state_changelog_topics: sorted_topics(&subtopology.state_changelog_topics),
+            repartition_sink_topics: sorted_names(&subtopology.repartition_sink_topics),
+            repartition_source_topics: sorted_topics(&subtopology.repartition_source_topics),
             ..Subtopology::default()
         });
         described.collect()

@@ -109,12 +109,12 @@ impl TransientState {
             offsets.map_or(0, |it| heap::allocation(member_id.len()) + it.heap_size())
         };
         self.task_offsets_bytes += bytes(offsets.as_ref());
-        let former = match offsets {
+        let previous = match offsets {
             Some(offsets) => self.task_offsets.insert(member_id.into(), offsets),
             None => self.task_offsets.remove(member_id),
         };
-        self.task_offsets_bytes -= bytes(former.as_ref());
-        former
+        self.task_offsets_bytes -= bytes(previous.as_ref());
+        previous
     }
 }
 
@@ -123,7 +123,7 @@ impl TransientState {
 pub(in crate::group) struct Streams {
     pub(super) record: Option<Box<StreamsGroupMetadataValue>>,
     pub(super) topology: Option<Arc<Topology>>,
-    /// Whether `Subscriptions` has the topics of `topology`.
+    /// Whether `Subscriptions` is up to date with the topics of `topology`.
     is_synced: bool,
     /// The tasks that members hold, assigned or pending revocation.
     ///
@@ -186,8 +186,8 @@ impl Streams {
         }
     }
 
-    /// Whether a member's assigned tasks differ from its target. O(1) if no member is misaligned.
-    pub(super) fn is_misaligned(&self, member: &Member<Self>) -> bool {
+    /// Whether a member's assigned tasks differ from its target. O(1) if no member's tasks do.
+    pub(super) fn differs_from_target(&self, member: &Member<Self>) -> bool {
         self.misaligned > 0 && member.assignment().assigned.tasks != *member.target()
     }
 
@@ -202,9 +202,9 @@ impl Streams {
         }
     }
 
-    fn update_misaligned(&mut self, member: &Member<Self>, was_misaligned: bool) {
+    fn update_misaligned(&mut self, member: &Member<Self>, did_differ: bool) {
         self.misaligned += usize::from(member.assignment().assigned.tasks != *member.target());
-        self.misaligned -= usize::from(was_misaligned);
+        self.misaligned -= usize::from(did_differ);
     }
 }
 
@@ -222,7 +222,7 @@ fn held_tasks<'a>(
 static NO_TASKS: Tasks = Tasks::EMPTY;
 
 impl Member<Streams> {
-    /// The member's part of the target assignment.
+    /// The member's tasks in the target assignment.
     pub(super) fn target(&self) -> &Tasks {
         self.target_record().unwrap_or(&NO_TASKS)
     }
@@ -297,7 +297,7 @@ impl GroupType for Streams {
         let members = || group.members().map(|(_, member)| member);
         let is_held =
             |(role, task): (_, &Task)| group.typed.holders.count(&(task.clone(), role, None)) > 0;
-        // A target without a member counts too.
+        // `misaligned` also counts targets without a member.
         members().filter(|it| it.assignment().assigned.tasks != *it.target()).count()
             <= group.typed.misaligned
             && members().all(|it| it.assignment().assigned.tasks.iter().take(32).all(is_held))
@@ -332,8 +332,8 @@ impl GroupType for Streams {
     }
 
     fn assignment_changed(&mut self, member: &Member<Self>, before: &CurrentTasks) {
-        let now = member.assignment();
-        if (&now.assigned.tasks, &now.pending.tasks)
+        let current = member.assignment();
+        if (&current.assigned.tasks, &current.pending.tasks)
             == (&before.assigned.tasks, &before.pending.tasks)
         {
             return;
@@ -342,7 +342,7 @@ impl GroupType for Streams {
         self.update_misaligned(member, before.assigned.tasks != *member.target());
         let bytes =
             |it: &CurrentTasks| tasks_bytes(&it.assigned.tasks) + tasks_bytes(&it.pending.tasks);
-        self.held_bytes = self.held_bytes + bytes(now) - bytes(before);
+        self.held_bytes = self.held_bytes + bytes(current) - bytes(before);
         if member.metadata().user_endpoint.is_some() {
             self.transient.endpoints.invalidate();
         }
@@ -353,7 +353,11 @@ impl StreamsGroup {
     /// Whether the group has members, and the topic is an input of its topology. O(log topics).
     pub(in crate::group) fn is_subscribed_to(&self, topic: &str) -> bool {
         !self.is_empty()
-            && self.typed.topology.as_ref().is_some_and(|it| it.reader(topic).is_some())
+            && self
+                .typed
+                .topology
+                .as_ref()
+                .is_some_and(|it| it.subtopology_reading(topic).is_some())
     }
 
     /// Returns the assignment epoch of the member's active task that reads a partition. O(log
@@ -364,7 +368,7 @@ impl StreamsGroup {
         topic: &str,
         partition: i32,
     ) -> Option<i32> {
-        let subtopology = self.typed.topology.as_ref()?.reader(topic)?;
+        let subtopology = self.typed.topology.as_ref()?.subtopology_reading(topic)?;
         let assigned = member.assigned.epoch_of(subtopology, partition);
         assigned.or_else(|| member.pending.epoch_of(subtopology, partition))
     }

@@ -30,7 +30,7 @@ const MISSING_CLIENT_TAGS_VERSION: i16 = 1;
 
 /// The effect of a heartbeat on its member's assignment.
 #[derive(Clone, Copy)]
-struct Outcome {
+struct RebalanceOutcome {
     is_delayed: bool,
     has_new_tasks: bool,
 }
@@ -41,29 +41,29 @@ impl StreamsGroupMut<'_> {
         &mut self,
         request: &StreamsHeartbeat<'_>,
     ) -> Result<StreamsHeartbeatResponse, StreamsGroupError> {
-        let (id, joins, report) = (request.member_id, request.joins(), request.report());
-        let max_size = if joins { self.context.max_size } else { usize::MAX };
-        let requester = self.group.requester(id, request.instance_id, joins, max_size)?;
+        let (id, is_join, owned) = (request.member_id, request.is_join(), request.report());
+        let max_size = if is_join { self.context.max_size } else { usize::MAX };
+        let requester = self.group.requester(id, request.instance_id, is_join, max_size)?;
         if let Requester::Member(key) = requester {
             self.group.check_epoch(key, request.member_epoch, |member| {
-                report.is_some_and(|report| report.is_within(&member.assigned.tasks))
+                owned.is_some_and(|owned| owned.is_within(&member.assigned.tasks))
             })?;
         }
         let state = Streams::state(self.group).state;
         let update = self.update_member(requester, request)?;
         if let Some(topology) = request.topology {
-            self.accept_topology(topology, update.is_new)?;
+            self.store_or_validate_topology(topology, update.is_new)?;
         }
         let configuration = self.configuration()?;
         let configured = configuration.topology.as_ref().map_err(Clone::clone)?;
-        if let Some(report) = report.filter(|_| configured.is_ready()) {
-            check_report(report, configured)?;
+        if let Some(owned) = owned.filter(|_| configured.is_ready()) {
+            validate_owned_tasks(owned, configured)?;
         }
         let offsets = self.updated_task_offsets(request)?;
-        let replaced = offsets.map(|it| self.group.typed.transient.set_task_offsets(id, Some(it)));
-        let outcome =
-            self.rebalance(update, state, configured, configuration.metadata_hash, report);
-        if let Some(offsets) = replaced.filter(|_| outcome.is_err()) {
+        let previous_offsets =
+            offsets.map(|it| self.group.typed.transient.set_task_offsets(id, Some(it)));
+        let outcome = self.rebalance(update, state, configured, configuration.metadata_hash, owned);
+        if let Some(offsets) = previous_offsets.filter(|_| outcome.is_err()) {
             self.group.typed.transient.set_task_offsets(id, offsets);
         }
         self.respond(request, update, outcome?, configured)
@@ -77,7 +77,7 @@ impl StreamsGroupMut<'_> {
     }
 
     /// Stores the topology of a member that joins, or compares it with the group's.
-    fn accept_topology(
+    fn store_or_validate_topology(
         &mut self,
         topology: &StreamsTopology,
         is_new_member: bool,
@@ -126,8 +126,8 @@ impl StreamsGroupMut<'_> {
         state: StreamsGroupState,
         configured: &ConfiguredTopology,
         hash: MetadataHash,
-        report: Option<TaskReport<'_>>,
-    ) -> Result<Outcome, StreamsGroupError> {
+        owned: Option<TaskReport<'_>>,
+    ) -> Result<RebalanceOutcome, StreamsGroupError> {
         let (typed, config) = (&self.group.typed, self.context);
         let topology = typed.topology.as_ref().filter(|_| configured.is_ready());
         let ready_epoch = topology.map_or(-1, |topology| topology.value.epoch);
@@ -144,10 +144,14 @@ impl StreamsGroupMut<'_> {
         };
         // Only with an inconsistent log can a member of a stable group have tasks other than its
         // target. An epoch bump that keeps the targets makes it reconcile.
-        let epoch_only = bump_reason.is_none()
+        let keeps_targets = bump_reason.is_none()
             && state == StreamsGroupState::Stable
-            && self.group.member(update.member).is_some_and(|member| typed.is_misaligned(member));
-        let reason = bump_reason.or_else(|| epoch_only.then_some("member differs from its target"));
+            && self
+                .group
+                .member(update.member)
+                .is_some_and(|member| typed.differs_from_target(member));
+        let reason =
+            bump_reason.or_else(|| keeps_targets.then_some("member differs from its target"));
         if let Some(reason) = reason {
             self.bump_epoch(reason, |record| {
                 (record.metadata_hash, record.validated_topology_epoch) =
@@ -158,8 +162,11 @@ impl StreamsGroupMut<'_> {
         if state == StreamsGroupState::Empty {
             self.start_initial_delay();
         }
-        let is_delayed = self.update_target(configured, epoch_only, update.is_new)?;
-        Ok(Outcome { is_delayed, has_new_tasks: self.reconcile_member(update.member, report)? })
+        let is_delayed = self.update_target(configured, keeps_targets, update.is_new)?;
+        Ok(RebalanceOutcome {
+            is_delayed,
+            has_new_tasks: self.reconcile_member(update.member, owned)?,
+        })
     }
 
     /// Writes the group's record with the next epoch.
@@ -236,7 +243,7 @@ impl StreamsGroupMut<'_> {
         &mut self,
         request: &StreamsHeartbeat<'_>,
         update: MemberUpdate,
-        outcome: Outcome,
+        outcome: RebalanceOutcome,
         configured: &ConfiguredTopology,
     ) -> Result<StreamsHeartbeatResponse, StreamsGroupError> {
         self.renew_session(update.member);
@@ -244,14 +251,14 @@ impl StreamsGroupMut<'_> {
         let member = self.group.member(update.member).ok_or(StreamsGroupError::UnknownMember)?;
         let (metadata, assignment) = (member.metadata(), member.assignment());
         let tasks = &assignment.assigned.tasks;
-        let report_differs = request.report().is_some_and(|report| !report.is_exactly(tasks));
+        let owned_differs = request.report().is_some_and(|owned| !owned.is_exactly(tasks));
         let mut response = StreamsHeartbeatResponse {
             member_epoch: assignment.epoch,
             heartbeat_interval_ms: self.settings.heartbeat_interval_ms,
             task_offset_interval_ms: self.context.task_offset_interval_ms,
             acceptable_recovery_lag: self.context.acceptable_recovery_lag,
             status: self.status(metadata, request.version, outcome.is_delayed, configured),
-            tasks: (request.joins() || outcome.has_new_tasks || report_differs)
+            tasks: (request.is_join() || outcome.has_new_tasks || owned_differs)
                 .then(|| tasks.clone()),
             topics_to_create: configured.topics_to_create.clone(),
             topology_epochs: Streams::state(self.group).epochs,
@@ -301,9 +308,9 @@ impl StreamsGroupMut<'_> {
                 format!("The member {member:.256} has requested the application to shut down.");
             add(StatusCode::ShutdownApplication, detail);
         }
-        let lacks =
+        let is_missing =
             |tag: &&String| member.client_tags.binary_search_by(|(key, _)| key.cmp(tag)).is_err();
-        let missing = self.context.rack_aware_tags.iter().filter(lacks).map(String::as_str);
+        let missing = self.context.rack_aware_tags.iter().filter(is_missing).map(String::as_str);
         let missing: Vec<_> = missing.filter(|_| version >= MISSING_CLIENT_TAGS_VERSION).collect();
         if !missing.is_empty() {
             let detail = format!("The member lacks the client tags {}.", missing.join(", "));
@@ -352,16 +359,16 @@ impl StreamsGroupMut<'_> {
     }
 }
 
-/// Checks that the reported tasks exist.
-fn check_report(
-    report: TaskReport<'_>,
+/// Checks that the owned tasks in a request exist in the topology.
+fn validate_owned_tasks(
+    owned: TaskReport<'_>,
     configured: &ConfiguredTopology,
 ) -> Result<(), StreamsGroupError> {
     let exists = |(_, id, partitions): (_, &str, &[i32])| {
         let tasks = configured.subtopology(id).map(|(_, subtopology)| 0..subtopology.tasks);
         tasks.is_some_and(|tasks| partitions.iter().all(|partition| tasks.contains(partition)))
     };
-    if report.entries().all(exists) {
+    if owned.entries().all(exists) {
         return Ok(());
     }
     let field = "ActiveTasks, StandbyTasks or WarmupTasks";

@@ -48,7 +48,7 @@ impl MetadataRecord for MemberMetadata {
 impl HeapSize for MemberMetadata {
     /// Indexes have copies of the instance id, the process id and the endpoint.
     fn heap_size(&self) -> usize {
-        let strings = strings(self).map(|string| 2 * heap::allocation(string.len()));
+        let strings = string_fields(self).map(|string| 2 * heap::allocation(string.len()));
         let instance =
             self.instance_id.as_ref().map(|_| heap::tree_entry::<(Box<str>, MemberKey)>());
         strings.sum::<usize>() + instance.unwrap_or_default() + pairs_bytes(&self.client_tags)
@@ -56,7 +56,7 @@ impl HeapSize for MemberMetadata {
 }
 
 /// Returns the strings of the metadata, without the client tags.
-fn strings(metadata: &MemberMetadata) -> impl Iterator<Item = &String> {
+fn string_fields(metadata: &MemberMetadata) -> impl Iterator<Item = &String> {
     let MemberMetadata { instance_id, rack_id, client_id, client_host, process_id, .. } = metadata;
     let host = metadata.user_endpoint.iter().map(|endpoint| &endpoint.host);
     [client_id, client_host, process_id].into_iter().chain(instance_id).chain(rack_id).chain(host)
@@ -65,7 +65,7 @@ fn strings(metadata: &MemberMetadata) -> impl Iterator<Item = &String> {
 /// Whether Kafka can read the record. Kafka has the same string length limit in values as in keys.
 fn fits_record(metadata: &MemberMetadata) -> bool {
     let tags = metadata.client_tags.iter().flat_map(|(key, value)| [key, value]);
-    strings(metadata).chain(tags).all(|string| string.len() <= SHORT_STRING_MAX)
+    string_fields(metadata).chain(tags).all(|string| string.len() <= SHORT_STRING_MAX)
 }
 
 /// Returns the member metadata after a request, or `None` if it is unchanged. Unchanged metadata
@@ -83,7 +83,7 @@ fn updated_metadata(
         timeout_ms => timeout_ms,
     };
     let stored_endpoint = stored.user_endpoint.as_ref().map(|it| (&*it.host, it.port));
-    let endpoint = request.user_endpoint.or_else(|| stored_endpoint.filter(|_| !request.joins()));
+    let endpoint = request.user_endpoint.or_else(|| stored_endpoint.filter(|_| !request.is_join()));
     let stored_tags = || stored.client_tags.iter().map(|(key, value)| (&**key, &**value));
     let tags = request.client_tags.filter(|tags| !stored_tags().eq(tags.iter().copied()));
     let is_same = tags.is_none()
@@ -136,9 +136,9 @@ pub(super) struct TaskOffsets {
 impl HeapSize for TaskOffsets {
     fn heap_size(&self) -> usize {
         let bytes = |list: &[(Task, i64)]| {
-            let runs = list.chunk_by(|one, next| one.0.subtopology == next.0.subtopology);
-            let ids =
-                runs.filter_map(|run| Some(heap::allocation(run.first()?.0.subtopology.len() + 1)));
+            let chunks = list.chunk_by(|one, next| one.0.subtopology == next.0.subtopology);
+            let ids = chunks
+                .filter_map(|chunk| Some(heap::allocation(chunk.first()?.0.subtopology.len() + 1)));
             heap::array::<(Task, i64)>(list.len()) + ids.sum::<usize>()
         };
         bytes(&self.offsets) + bytes(&self.end_offsets)
@@ -148,21 +148,22 @@ impl HeapSize for TaskOffsets {
 /// Sorts the offsets of a request by task. A duplicate task is an error.
 fn sort_offsets(
     field: &'static str,
-    sent: &[TaskOffset<'_>],
+    reported: &[TaskOffset<'_>],
 ) -> Result<SharedList<(Task, i64)>, StreamsGroupError> {
-    let mut sent = sent.to_vec();
-    sort_by_key(&mut sent, |it| (it.subtopology, it.partition));
-    if !sent.is_sorted_by(|a, b| (a.subtopology, a.partition) < (b.subtopology, b.partition)) {
+    let mut reported = reported.to_vec();
+    sort_by_key(&mut reported, |it| (it.subtopology, it.partition));
+    if !reported.is_sorted_by(|a, b| (a.subtopology, a.partition) < (b.subtopology, b.partition)) {
         return Err(StreamsGroupError::Request { field, fault: "has a task twice" });
     }
-    let mut offsets = Vec::with_capacity(sent.len());
-    for run in sent.chunk_by(|one, next| one.subtopology == next.subtopology) {
-        let id = run.first().map_or("", |first| first.subtopology);
+    let mut offsets = Vec::with_capacity(reported.len());
+    for chunk in reported.chunk_by(|one, next| one.subtopology == next.subtopology) {
+        let id = chunk.first().map_or("", |first| first.subtopology);
         if id.len() > SHORT_STRING_MAX {
             return Err(StreamsGroupError::Failed);
         }
         let id = Arc::<str>::from(id);
-        offsets.extend(run.iter().map(|it| (Task::new(Arc::clone(&id), it.partition), it.offset)));
+        offsets
+            .extend(chunk.iter().map(|it| (Task::new(Arc::clone(&id), it.partition), it.offset)));
     }
     Ok(offsets.into())
 }
@@ -178,14 +179,14 @@ impl StreamsGroupMut<'_> {
         let (key, mut bump_reason) = match requester {
             Requester::Member(key) => (Some(key), None),
             Requester::New => (None, None),
-            Requester::Replaces(former) => {
-                let has_displaced = self.replace_member(former, id, |_, _| {})?;
+            Requester::Replaces(previous) => {
+                let has_removed_other = self.replace_member(previous, id, |_, _| {})?;
                 if self.group.len() == 1 {
                     // Deviation: the whole application has restarted, so the shutdown has taken
                     // place. Kafka shuts it down once more.
                     self.group.typed.transient.shutdown = None;
                 }
-                (self.group.find(id), has_displaced.then_some("member replaced"))
+                (self.group.find(id), has_removed_other.then_some("member replaced"))
             }
         };
         let blank = MemberMetadata::blank();
@@ -229,8 +230,9 @@ impl StreamsGroupMut<'_> {
         let stored =
             self.group.typed.transient.task_offsets(request.member_id).cloned().unwrap_or_default();
         let stored_bytes = stored.heap_size();
-        let list =
-            |field, sent: Option<_>, stored| sent.map_or(Ok(stored), |it| sort_offsets(field, it));
+        let list = |field, reported: Option<_>, stored| {
+            reported.map_or(Ok(stored), |it| sort_offsets(field, it))
+        };
         let offsets = TaskOffsets {
             offsets: list("TaskOffsets", request.task_offsets, stored.offsets)?,
             end_offsets: list("TaskEndOffsets", request.task_end_offsets, stored.end_offsets)?,

@@ -108,7 +108,7 @@
 //! | --- | --- |
 //! | reads a group | [`topology_epochs`](super::GroupCoordinator::topology_epochs), [`committed_topology_epochs`](super::GroupCoordinator::committed_topology_epochs), [`has_streams_member`](super::GroupCoordinator::has_streams_member), [`has_offsets`](super::GroupCoordinator::has_offsets) |
 //! | writes its epochs, or waits for a commit | [`write_description_epochs`](super::GroupCoordinator::write_description_epochs) |
-//! | follows changes and results | [`poll_description_event`](super::GroupCoordinator::poll_description_event) |
+//! | polls changes and write results | [`poll_description_event`](super::GroupCoordinator::poll_description_event) |
 //!
 //! # Limitations shared with Kafka
 //!

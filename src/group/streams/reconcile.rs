@@ -76,12 +76,12 @@ pub fn reconcile(
         }
         MemberState::Unknown => return Err(UnknownMemberState),
     };
-    let next = advance(member, target, revocation_epoch, &holder);
+    let next = next_assignment(member, target, revocation_epoch, &holder);
     Ok((next != *member).then_some(next))
 }
 
 impl TaskTarget<'_> {
-    /// Whether the client may still run one of these tasks.
+    /// Whether the client may still own one of these tasks.
     fn may_run(&self, tasks: &Tasks) -> bool {
         self.owned.is_none_or(|owned| owned.has_any(tasks))
     }
@@ -94,23 +94,24 @@ fn is_blocked(
     task: &Task,
     holder: &dyn Fn(TaskRole, &Task) -> Holder,
 ) -> bool {
-    let is_local = |role| member.holds(role, task) || holder(role, task) == Holder::SameProcess;
+    let is_in_process =
+        |role| member.holds(role, task) || holder(role, task) == Holder::SameProcess;
     // The member can change the role of a task that is assigned to itself.
-    let is_unreleased = |role| is_local(role) && !member.assigned.tasks.contains(role, task);
+    let is_unreleased = |role| is_in_process(role) && !member.assigned.tasks.contains(role, task);
     match role {
         Active => {
-            is_local(Active)
+            is_in_process(Active)
                 || holder(Active, task) != Holder::None
                 || is_unreleased(Standby)
                 || is_unreleased(Warmup)
         }
-        Standby => is_local(Standby) || is_unreleased(Active) || is_unreleased(Warmup),
-        Warmup => is_local(Warmup) || is_local(Active) || is_unreleased(Standby),
+        Standby => is_in_process(Standby) || is_unreleased(Active) || is_unreleased(Warmup),
+        Warmup => is_in_process(Warmup) || is_in_process(Active) || is_unreleased(Standby),
     }
 }
 
 /// Returns the member's next assignment, with epoch `revocation_epoch` if it has to revoke tasks.
-fn advance(
+fn next_assignment(
     member: &CurrentTasks,
     target: &TaskTarget<'_>,
     revocation_epoch: i32,
@@ -119,23 +120,23 @@ fn advance(
     let assigned = &member.assigned.tasks;
     // `converted` has the old roles of tasks that go from standby to warm-up, or back.
     let (mut kept, mut unblocked, mut converted) = (Vec::new(), Vec::new(), Vec::new());
-    let mut is_waiting = false;
+    let mut has_unreleased = false;
     for (role, task) in target.tasks.iter() {
         if assigned.contains(role, task) {
             kept.push((role, task));
         } else if is_blocked(member, role, task, holder) {
-            is_waiting = true;
+            has_unreleased = true;
         } else if role == Standby && assigned.contains(Active, task) {
             // A demotion. The active task is still revoked.
             kept.push((role, task));
-        } else if role != Active && assigned.contains(counterpart(role), task) {
+        } else if role != Active && assigned.contains(other_replica_role(role), task) {
             kept.push((role, task));
-            converted.push((counterpart(role), task));
+            converted.push((other_replica_role(role), task));
         } else {
             unblocked.push((role, task));
         }
     }
-    let (converted, grantable) = (to_tasks(converted), to_tasks(unblocked.iter().copied()));
+    let (converted, assignable) = (to_tasks(converted), to_tasks(unblocked.iter().copied()));
     let is_promoted =
         |&(role, task): &(TaskRole, &Task)| role != Active && target.tasks.contains(Active, task);
     let revoked = to_tasks(assigned.iter().filter(|held @ &(role, task)| {
@@ -144,7 +145,7 @@ fn advance(
     let is_revoking = !revoked.is_empty() && target.may_run(&revoked);
     // A task stays in its old role until it is promoted, so that its state stays open.
     let promoted = assigned.iter().filter(is_promoted);
-    kept.extend(promoted.filter(|(_, task)| is_revoking || !grantable.contains(Active, task)));
+    kept.extend(promoted.filter(|(_, task)| is_revoking || !assignable.contains(Active, task)));
 
     let with_epochs = |tasks: Tasks| {
         let epoch = |task: &Task| member.assigned.epoch_of(&task.subtopology, task.partition);
@@ -155,7 +156,7 @@ fn advance(
         (MemberState::Unrevoked, revocation_epoch, with_epochs(revoked))
     } else {
         kept.extend(unblocked);
-        let state = if is_waiting { MemberState::Unreleased } else { MemberState::Stable };
+        let state = if has_unreleased { MemberState::Unreleased } else { MemberState::Stable };
         (state, target.epoch, OwnedTasks::EMPTY)
     };
     let assigned = with_epochs(to_tasks(kept));
@@ -163,7 +164,7 @@ fn advance(
 }
 
 /// Returns `Warmup` for `Standby`, and `Standby` for `Warmup`.
-fn counterpart(role: TaskRole) -> TaskRole {
+fn other_replica_role(role: TaskRole) -> TaskRole {
     if role == Standby { Warmup } else { Standby }
 }
 

@@ -15,8 +15,8 @@ use crate::group::modern::{
 };
 use crate::group::runtime::Records;
 use crate::group_record::{
-    AssignmentConfig, StreamsGroupCurrentMemberAssignmentValue as CurrentValue, StreamsGroupRecord,
-    StreamsGroupTargetAssignmentMemberValue as TargetValue,
+    AssignmentConfig, StreamsGroupCurrentMemberAssignmentValue as AssignmentValue,
+    StreamsGroupRecord, StreamsGroupTargetAssignmentMemberValue as TargetValue,
     StreamsGroupTargetAssignmentMetadataValue as TargetMetadataValue, StreamsRecordValue as Value,
     TaskIds,
 };
@@ -47,12 +47,13 @@ pub(in crate::group) fn change_of(value: Value<'_>) -> Change<'_, Streams> {
             Change::Metadata(id, value.map(Box::new))
         }
         Value::TargetAssignmentMember(id, value) => {
-            let target =
-                |it: TargetValue| read([it.active_tasks, it.standby_tasks, it.warmup_tasks], 0);
+            let target = |it: TargetValue| {
+                read_tasks([it.active_tasks, it.standby_tasks, it.warmup_tasks], 0)
+            };
             Change::Target(id, value.map(|value| target(value).tasks))
         }
         Value::CurrentMemberAssignment(id, value) => {
-            Change::Assignment(id, value.map(read_current))
+            Change::Assignment(id, value.map(read_assignment))
         }
     }
 }
@@ -64,7 +65,7 @@ fn dedup_keys<K: Ord, V>(pairs: impl IntoIterator<Item = (K, V)>) -> impl Iterat
     map.into_iter()
 }
 
-fn read_current(value: CurrentValue) -> CurrentTasks {
+fn read_assignment(value: AssignmentValue) -> CurrentTasks {
     let pending = [
         value.active_tasks_pending_revocation,
         value.standby_tasks_pending_revocation,
@@ -74,14 +75,17 @@ fn read_current(value: CurrentValue) -> CurrentTasks {
         state: MemberState::from_number(value.state.wrapping_sub(1)),
         epoch: value.epoch,
         previous_epoch: value.previous_epoch,
-        assigned: read([value.active_tasks, value.standby_tasks, value.warmup_tasks], value.epoch),
-        pending: read(pending, value.epoch),
+        assigned: read_tasks(
+            [value.active_tasks, value.standby_tasks, value.warmup_tasks],
+            value.epoch,
+        ),
+        pending: read_tasks(pending, value.epoch),
     }
 }
 
-/// Reads the active, standby and warm-up tasks. `fallback` is the assignment epoch of tasks whose
-/// record has none.
-fn read(lists: [Vec<TaskIds>; 3], fallback: i32) -> OwnedTasks {
+/// Reads the active, standby and warm-up tasks. `default_epoch` is the assignment epoch of tasks
+/// whose record has none.
+fn read_tasks(lists: [Vec<TaskIds>; 3], default_epoch: i32) -> OwnedTasks {
     let mut all = Vec::new();
     for (role, list) in TaskRole::ALL.into_iter().zip(lists) {
         for TaskIds { subtopology_id, partitions, assignment_epochs } in list {
@@ -89,7 +93,10 @@ fn read(lists: [Vec<TaskIds>; 3], fallback: i32) -> OwnedTasks {
             let epochs = assignment_epochs.filter(|epochs| epochs.len() == partitions.len());
             let mut epochs = epochs.into_iter().flatten();
             all.extend(partitions.into_iter().map(|partition| {
-                ((role, Task::new(Arc::clone(&id), partition)), epochs.next().unwrap_or(fallback))
+                (
+                    (role, Task::new(Arc::clone(&id), partition)),
+                    epochs.next().unwrap_or(default_epoch),
+                )
             }));
         }
     }
@@ -117,37 +124,40 @@ pub(super) fn put(
         Change::Metadata(id, metadata) => Value::MemberMetadata(id, metadata.as_deref().cloned()),
         Change::Target(id, target) => {
             let value = target.as_ref().map(|tasks| TargetValue {
-                active_tasks: list(&tasks.active, None),
-                standby_tasks: list(&tasks.standby, None),
-                warmup_tasks: list(&tasks.warmup, None),
+                active_tasks: to_task_ids(&tasks.active, None),
+                standby_tasks: to_task_ids(&tasks.standby, None),
+                warmup_tasks: to_task_ids(&tasks.warmup, None),
             });
             Value::TargetAssignmentMember(id, value)
         }
         Change::Assignment(id, member) => {
-            Value::CurrentMemberAssignment(id, member.as_ref().map(current_value))
+            Value::CurrentMemberAssignment(id, member.as_ref().map(assignment_value))
         }
     };
     let record = StreamsGroupRecord { group_id, value };
     records.put(|key| record.encode_key(key), |value| Ok(record.encode_value(value)))
 }
 
-fn current_value(member: &CurrentTasks) -> CurrentValue {
+fn assignment_value(member: &CurrentTasks) -> AssignmentValue {
     let CurrentTasks { assigned, pending, .. } = member;
-    CurrentValue {
+    AssignmentValue {
         epoch: member.epoch,
         previous_epoch: member.previous_epoch,
         // Saturates, because the unknown state already has the largest code.
         state: member.state.number().saturating_add(1),
-        active_tasks: list(&assigned.tasks.active, Some(&assigned.active_epochs)),
-        standby_tasks: list(&assigned.tasks.standby, None),
-        warmup_tasks: list(&assigned.tasks.warmup, None),
-        active_tasks_pending_revocation: list(&pending.tasks.active, Some(&pending.active_epochs)),
-        standby_tasks_pending_revocation: list(&pending.tasks.standby, None),
-        warmup_tasks_pending_revocation: list(&pending.tasks.warmup, None),
+        active_tasks: to_task_ids(&assigned.tasks.active, Some(&assigned.active_epochs)),
+        standby_tasks: to_task_ids(&assigned.tasks.standby, None),
+        warmup_tasks: to_task_ids(&assigned.tasks.warmup, None),
+        active_tasks_pending_revocation: to_task_ids(
+            &pending.tasks.active,
+            Some(&pending.active_epochs),
+        ),
+        standby_tasks_pending_revocation: to_task_ids(&pending.tasks.standby, None),
+        warmup_tasks_pending_revocation: to_task_ids(&pending.tasks.warmup, None),
     }
 }
 
-fn list(tasks: &[Task], epochs: Option<&[i32]>) -> Vec<TaskIds> {
+fn to_task_ids(tasks: &[Task], epochs: Option<&[i32]>) -> Vec<TaskIds> {
     let mut epochs = epochs.map(|epochs| epochs.iter().copied());
     let entries = Task::by_subtopology(tasks).map(|(id, tasks)| TaskIds {
         subtopology_id: id.into(),

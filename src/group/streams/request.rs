@@ -105,7 +105,7 @@ impl Default for StreamsHeartbeat<'_> {
 }
 
 impl<'a> StreamsHeartbeat<'a> {
-    pub(super) const fn joins(&self) -> bool {
+    pub(super) const fn is_join(&self) -> bool {
         self.member_epoch == JOIN_EPOCH
     }
 
@@ -146,7 +146,7 @@ impl<'a> StreamsHeartbeat<'a> {
             ("StandbyTasks", self.standby_tasks),
             ("WarmupTasks", self.warmup_tasks),
         ];
-        if self.joins() {
+        if self.is_join() {
             if self.rebalance_timeout_ms == -1 {
                 return error("RebalanceTimeoutMs", "must be provided by a member that joins");
             }
@@ -172,7 +172,7 @@ impl<'a> StreamsHeartbeat<'a> {
         if self.report().is_none() && lists.iter().any(|(_, list)| list.is_some()) {
             return error("ActiveTasks, StandbyTasks and WarmupTasks", "must all be null, or none");
         }
-        if !self.joins() && self.topology.is_some() {
+        if !self.is_join() && self.topology.is_some() {
             return error("Topology", "can only be provided by a member that joins");
         }
         if self.group_id.len().max(self.member_id.len()) > SHORT_STRING_MAX {

@@ -56,20 +56,20 @@ impl StreamsGroupMut<'_> {
     }
 
     /// Computes a new target assignment if the group needs one. Returns whether the assignment is
-    /// delayed. With `epoch_only`, the current targets are kept for the new epoch.
+    /// delayed. With `keeps_targets`, the current targets are kept for the new epoch.
     ///
     /// If the tasks exceed the limits, a new member is rejected. Existing members keep the old
     /// assignment, and the group backs off.
     pub(super) fn update_target(
         &mut self,
         configured: &ConfiguredTopology,
-        epoch_only: bool,
+        keeps_targets: bool,
         is_new_member: bool,
     ) -> Result<bool, StreamsGroupError> {
         if self.group.typed.initial_delay.is_some() || !self.group.needs_target() {
             return Ok(self.group.typed.initial_delay.is_some());
         }
-        if epoch_only {
+        if keeps_targets {
             self.write(Change::TargetMetadata(Some((
                 self.group.epoch(),
                 self.group.assignment_time(),
@@ -95,7 +95,7 @@ impl StreamsGroupMut<'_> {
         };
         let members = self.group.members().enumerate();
         let changed = members.filter_map(|(index, (_, member))| {
-            let target = target_of(&assignment, index, configured);
+            let target = member_target(&assignment, index, configured);
             (member.target_record() != Some(&target)).then(|| (Box::from(member.id()), target))
         });
         let changed = changed.collect();
@@ -112,9 +112,12 @@ impl StreamsGroupMut<'_> {
             let tasks = tasks.saturating_mul(if subtopology.is_stateful { replicas } else { 1 });
             let topology = self.group.typed.topology.as_ref();
             let inputs = topology.map_or(0, |topology| topology.inputs(&subtopology.id).len());
-            let list = 2 * heap::allocation(subtopology.id.len() + 1) + inputs * INPUT_TOPIC_BYTES;
-            let lists = tasks.min(2 * members).saturating_mul(list);
-            tasks.saturating_mul(TASK_BYTES + inputs * 2 * size_of::<i32>()).saturating_add(lists)
+            let list_bytes =
+                2 * heap::allocation(subtopology.id.len() + 1) + inputs * INPUT_TOPIC_BYTES;
+            let lists_total = tasks.min(2 * members).saturating_mul(list_bytes);
+            tasks
+                .saturating_mul(TASK_BYTES + inputs * 2 * size_of::<i32>())
+                .saturating_add(lists_total)
         };
         let subtopologies = configured.subtopologies.iter().filter(|_| configured.is_ready());
         subtopologies.map(bytes).fold(0, usize::saturating_add)
@@ -146,7 +149,11 @@ impl StreamsGroupMut<'_> {
 
 /// Returns the target of the member at this index. Drops the invalid tasks that a faulty assignor
 /// may add: tasks that do not exist, and standbys of the member's own active tasks.
-fn target_of(assignment: &TaskAssignment, index: usize, configured: &ConfiguredTopology) -> Tasks {
+fn member_target(
+    assignment: &TaskAssignment,
+    index: usize,
+    configured: &ConfiguredTopology,
+) -> Tasks {
     let task = |id: &TaskId| {
         let subtopology = configured.subtopologies.get(id.subtopology as usize)?;
         let exists = (0..subtopology.tasks).contains(&id.partition);
@@ -171,9 +178,13 @@ struct MemberInput<'g> {
 }
 
 impl<'g> MemberInput<'g> {
-    fn new(group: &StreamsGroup, member: &'g Member<Streams>, of: &ConfiguredTopology) -> Self {
+    fn new(
+        group: &StreamsGroup,
+        member: &'g Member<Streams>,
+        configured: &ConfiguredTopology,
+    ) -> Self {
         let id = |task: &Task| {
-            let subtopology = u32::try_from(of.subtopology(&task.subtopology)?.0).ok()?;
+            let subtopology = u32::try_from(configured.subtopology(&task.subtopology)?.0).ok()?;
             Some(TaskId { subtopology, partition: task.partition })
         };
         let (assigned, tags) =

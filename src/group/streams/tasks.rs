@@ -207,9 +207,9 @@ impl<'a> TaskReport<'a> {
     /// entry.
     fn positions(self, tasks: &Tasks) -> impl Iterator<Item = Option<(TaskRole, usize)>> {
         self.entries().flat_map(move |(role, id, partitions)| {
-            let (start, known) = tasks.of_subtopology(role, id);
+            let (start, candidates) = tasks.of_subtopology(role, id);
             partitions.iter().map(move |partition| {
-                let index = known.binary_search_by(|task| task.partition.cmp(partition));
+                let index = candidates.binary_search_by(|task| task.partition.cmp(partition));
                 index.ok().map(|index| (role, start + index))
             })
         })

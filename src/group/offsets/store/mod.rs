@@ -4,20 +4,20 @@
 //! Records and markers are applied to the store when they are generated, and when they are
 //! replayed.
 
-mod changes;
+mod undo_log;
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use core::ops::Bound;
 
 use super::config::OffsetsConfig;
-use super::pages::{MetadataTable, Pages, Slot, committed_in};
+use super::pages::{MetadataTable, Pages, Slot, committed_slot_mut};
 use crate::group::heap::{self, HeapSize};
 use crate::group::runtime::{UndoLog, Usage};
 use crate::group_record::{GroupRecord, OffsetCommitKey, OffsetCommitValue, PartitionFields, Text};
 use crate::slab::{Named, Registry};
 use crate::time::Timestamp;
-use changes::{ChangeKind, UndoEntry};
+use undo_log::{ChangeKind, UndoEntry};
 
 /// A group, topic and partition, with the group id and topic name as interned keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -178,11 +178,11 @@ impl OffsetStore {
             GroupRecord::OffsetCommit { key, value }
             | GroupRecord::LegacyOffsetCommit { key, value } => {
                 if let Some(value) = value {
-                    let group = self.entry(key.group_id);
+                    let group = self.intern_group(key.group_id);
                     self.set_created(group, true);
                     let fields = core::iter::once(value.partition_fields(key.partition));
-                    self.write(group, key.topic, value, fields, producer_id);
-                } else if let Some(group) = self.find(key.group_id)
+                    self.apply_offsets(group, key.topic, value, fields, producer_id);
+                } else if let Some(group) = self.find_group(key.group_id)
                     && let Some(topic) = self.find_topic(key.topic)
                 {
                     self.remove(Key { group, topic, partition: key.partition });
@@ -211,19 +211,19 @@ impl OffsetStore {
             let current = self.committed(key).map(|current| current.sequence);
             if is_committed && wins(slot.sequence, current) {
                 self.offset_metadata.retain(slot.metadata, 1);
-                self.set(key, slot);
+                self.set_committed(key, slot);
             }
         }
     }
 
     /// Returns the key of a group, if the store has an entry for it.
     #[inline]
-    pub(in crate::group) fn find(&self, name: Text<'_>) -> Option<u32> {
+    pub(in crate::group) fn find_group(&self, name: Text<'_>) -> Option<u32> {
         self.groups.find(name.as_bytes())
     }
 
     /// Returns the key of a group, inserting an entry if there is none.
-    pub(super) fn entry(&mut self, name: Text<'_>) -> u32 {
+    pub(super) fn intern_group(&mut self, name: Text<'_>) -> u32 {
         let name = name.as_bytes();
         self.groups.find_or_insert(name, || {
             self.bytes += group_bytes(name);
@@ -297,12 +297,12 @@ impl OffsetStore {
 
     /// Whether a group with this id exists: it has offsets, or was created and not deleted.
     pub(in crate::group) fn group_exists(&self, group_id: Text<'_>) -> bool {
-        self.find(group_id).and_then(|index| self.groups.get(index)).is_some_and(Group::exists)
+        self.find_group(group_id).and_then(|key| self.groups.get(key)).is_some_and(Group::exists)
     }
 
     /// Whether a group has committed or pending transactional offsets, or uncommitted changes.
     pub(in crate::group) fn has_offsets(&self, group_id: Text<'_>) -> bool {
-        let group = self.find(group_id).and_then(|index| self.groups.get(index));
+        let group = self.find_group(group_id).and_then(|key| self.groups.get(key));
         group.is_some_and(|group| group.offsets > 0 || group.references > 0)
     }
 
@@ -312,14 +312,16 @@ impl OffsetStore {
     }
 
     #[inline]
-    pub(super) fn set_created(&mut self, index: u32, is_created: bool) {
-        let Some(group) = self.groups.get_mut(index).filter(|group| group.is_created != is_created)
+    pub(super) fn set_created(&mut self, group_key: u32, is_created: bool) {
+        let Some(group) =
+            self.groups.get_mut(group_key).filter(|group| group.is_created != is_created)
         else {
             return;
         };
         group.is_created = is_created;
         group.references += 1;
-        let (key, kind) = (Key { group: index, ..Key::FIRST }, ChangeKind::Created(!is_created));
+        let (key, kind) =
+            (Key { group: group_key, ..Key::FIRST }, ChangeKind::Created(!is_created));
         self.undo_log.push_back(UndoEntry { key, kind, before: Slot::vacant(key.partition) });
     }
 
@@ -336,7 +338,7 @@ impl OffsetStore {
     /// Writes one or more offsets that differ from `value` only in partition, offset and leader
     /// epoch.
     #[inline]
-    pub(super) fn write(
+    pub(super) fn apply_offsets(
         &mut self,
         group: u32,
         topic: Text<'_>,
@@ -358,7 +360,7 @@ impl OffsetStore {
         if let Some(producer_id) = producer_id {
             return slots.for_each(|slot| self.set_pending(producer_id, key(&slot), slot));
         }
-        while let Some(slot) = self.overwrite(group, topic, &mut slots) {
+        while let Some(slot) = self.overwrite_in_page(group, topic, &mut slots) {
             // Most requests list the partitions of a topic in order.
             let additional = || {
                 let mut last = slot.partition;
@@ -368,7 +370,7 @@ impl OffsetStore {
                 };
                 1 + slots.clone().take_while(follows).count()
             };
-            self.replace(key(&slot), slot, additional);
+            self.replace_slot(key(&slot), slot, additional);
         }
         self.schedule_expiration(group, self.expires_at(value));
     }
@@ -376,7 +378,7 @@ impl OffsetStore {
     /// The fast path: commits offsets as long as they overwrite existing offsets in one page, which
     /// is the common case. Returns the first offset that needs the slow path.
     #[inline]
-    fn overwrite(
+    fn overwrite_in_page(
         &mut self,
         group: u32,
         topic: u32,
@@ -385,7 +387,7 @@ impl OffsetStore {
         let (mut slot, mut change) = (slots.next()?, self.position());
         let pages = &mut self.groups.get_mut(group)?.pages;
         let Some(page) = pages.page_mut(topic, slot.partition) else { return Some(slot) };
-        while let Some(current) = committed_in(page, slot.partition) {
+        while let Some(current) = committed_slot_mut(page, slot.partition) {
             let key = Key { group, topic, partition: slot.partition };
             self.undo_log.push_back(UndoEntry {
                 key,
@@ -404,18 +406,18 @@ impl OffsetStore {
             self.set_pending(producer_id, key, Slot::vacant(key.partition));
         }
         if self.committed(key).is_some() {
-            self.set(key, Slot::vacant(key.partition));
+            self.set_committed(key, Slot::vacant(key.partition));
         }
     }
 
     /// Replaces the committed offset, or deletes it if `slot` is vacant.
-    fn set(&mut self, key: Key, slot: Slot) {
-        self.replace(key, slot, || 1);
+    fn set_committed(&mut self, key: Key, slot: Slot) {
+        self.replace_slot(key, slot, || 1);
         self.schedule_expiration(key.group, self.slot_due_time(&slot));
     }
 
-    /// Like `set`, but schedules no expiration. `additional` is as for [`Pages::entry`].
-    fn replace(&mut self, key: Key, mut slot: Slot, additional: impl FnOnce() -> usize) {
+    /// Like `set_committed`, but schedules no expiration. See [`Pages::entry`] for `additional`.
+    fn replace_slot(&mut self, key: Key, mut slot: Slot, additional: impl FnOnce() -> usize) {
         slot.change = self.position();
         let Some(group) = self.groups.occupied_mut(key.group) else { return };
         let entry = group.pages.entry(key.topic, key.partition, additional, &mut self.bytes);
@@ -435,14 +437,14 @@ impl OffsetStore {
     /// Updates the counts for an added or deleted offset. A group without offsets becomes due for
     /// the next expiration.
     #[cold]
-    fn update_offset_counts(&mut self, index: u32, is_removed: bool) {
-        let Some(group) = self.groups.occupied_mut(index) else { return };
+    fn update_offset_counts(&mut self, group_key: u32, is_removed: bool) {
+        let Some(group) = self.groups.occupied_mut(group_key) else { return };
         group.offsets = if is_removed { group.offsets - 1 } else { group.offsets + 1 };
         self.offsets = if is_removed { self.offsets - 1 } else { self.offsets + 1 };
         let key_bytes = heap::long_key_bytes(&group.name);
         self.bytes = if is_removed { self.bytes - key_bytes } else { self.bytes + key_bytes };
         if group.offsets == 0 {
-            self.schedule_expiration(index, NEXT_EXPIRATION);
+            self.schedule_expiration(group_key, NEXT_EXPIRATION);
         }
     }
 
@@ -458,22 +460,22 @@ impl OffsetStore {
 
     /// Schedules the expiration of a group's offsets, unless it is scheduled earlier.
     #[inline]
-    fn schedule_expiration(&mut self, index: u32, at: i64) {
-        if self.groups.get(index).is_some_and(|group| at < group.due) {
-            self.set_due(index, at);
+    fn schedule_expiration(&mut self, group_key: u32, at: i64) {
+        if self.groups.get(group_key).is_some_and(|group| at < group.due) {
+            self.set_due(group_key, at);
         }
     }
 
     /// Sets the due time of a group, and updates the `due` index.
     #[cold]
-    fn set_due(&mut self, index: u32, at: i64) {
-        let Some(group) = self.groups.occupied_mut(index) else { return };
+    fn set_due(&mut self, group_key: u32, at: i64) {
+        let Some(group) = self.groups.occupied_mut(group_key) else { return };
         let previous = core::mem::replace(&mut group.due, at);
         if previous != NEVER {
-            self.due.remove(&(previous, index));
+            self.due.remove(&(previous, group_key));
         }
         if at != NEVER {
-            self.due.insert((at, index));
+            self.due.insert((at, group_key));
         }
     }
 
@@ -484,25 +486,27 @@ impl OffsetStore {
         group_id: Text<'_>,
         since: Option<Timestamp>,
     ) {
-        let index = self.entry(group_id);
-        let Some(group) = self.groups.occupied_mut(index) else { return };
+        let group_key = self.intern_group(group_id);
+        let Some(group) = self.groups.occupied_mut(group_key) else { return };
         group.needs_check = true;
         if group.offsets == 0 {
-            self.schedule_expiration(index, NEXT_EXPIRATION);
+            self.schedule_expiration(group_key, NEXT_EXPIRATION);
         } else if let Some(since) = since {
-            self.schedule_expiration(index, since.saturating_add(self.retention_ms).as_millis());
+            let due = since.saturating_add(self.retention_ms).as_millis();
+            self.schedule_expiration(group_key, due);
         }
     }
 
     /// After an expiration pass, schedules the group's next check for the offset that expires
     /// first.
-    pub(super) fn reschedule_expiration(&mut self, index: u32) {
-        let Some(group) = self.groups.get_mut(index) else { return };
+    pub(super) fn reschedule_expiration(&mut self, group_key: u32) {
+        let Some(group) = self.groups.get_mut(group_key) else { return };
         group.needs_check = false;
         let is_unused = group.offsets == 0 && group.is_created;
-        let earliest = self.slots(index, None).map(|(_, slot)| self.slot_due_time(slot)).min();
-        self.set_due(index, if is_unused { NEXT_EXPIRATION } else { earliest.unwrap_or(NEVER) });
-        self.remove_if_unused(index);
+        let earliest = self.slots(group_key, None).map(|(_, slot)| self.slot_due_time(slot)).min();
+        let due = if is_unused { NEXT_EXPIRATION } else { earliest.unwrap_or(NEVER) };
+        self.set_due(group_key, due);
+        self.remove_if_unused(group_key);
     }
 
     /// Returns the groups after `cursor` that an expiration has to check, each with its offset
@@ -570,11 +574,11 @@ impl OffsetStore {
         self.release_group(key.group);
     }
 
-    fn release_group(&mut self, index: u32) {
-        if let Some(group) = self.groups.get_mut(index) {
+    fn release_group(&mut self, group_key: u32) {
+        if let Some(group) = self.groups.get_mut(group_key) {
             group.references -= 1;
         }
-        self.remove_if_unused(index);
+        self.remove_if_unused(group_key);
     }
 
     /// Drops one reference to a topic, and removes the topic with its last reference.
@@ -593,13 +597,13 @@ impl OffsetStore {
     }
 
     /// Removes a group without offsets and references.
-    fn remove_if_unused(&mut self, index: u32) {
+    fn remove_if_unused(&mut self, group_key: u32) {
         let is_unused = |it: &Group| {
             it.pages.is_empty() && it.references == 0 && !it.is_created && !it.needs_check
         };
-        if self.groups.get(index).is_some_and(is_unused) {
-            self.set_due(index, NEVER);
-            self.bytes -= self.groups.remove(index).map_or(0, |group| group_bytes(&group.name));
+        if self.groups.get(group_key).is_some_and(is_unused) {
+            self.set_due(group_key, NEVER);
+            self.bytes -= self.groups.remove(group_key).map_or(0, |group| group_bytes(&group.name));
         }
     }
 
@@ -622,9 +626,9 @@ impl OffsetStore {
     /// The partitions of a group for which open transactions have pending offsets, in order.
     pub(super) fn pending_keys(&self, group: u32) -> impl Iterator<Item = Key> {
         let first = Key { group, ..Key::FIRST };
-        let open = self.pending_index.range((first, i64::MIN)..).map(|&(key, _)| key);
+        let keys = self.pending_index.range((first, i64::MIN)..).map(|&(key, _)| key);
         let mut last = None;
-        open.take_while(move |key| key.group == group)
+        keys.take_while(move |key| key.group == group)
             .filter(move |&key| last.replace(key) != Some(key))
     }
 

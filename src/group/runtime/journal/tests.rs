@@ -47,7 +47,7 @@ fn journal() -> TestJournal {
     Journal::new(Counter::default(), 120)
 }
 
-fn change(journal: &mut TestJournal, name: &'static str, has_record: bool) {
+fn make_change(journal: &mut TestJournal, name: &'static str, has_record: bool) {
     if has_record {
         journal.records.put_tombstone(name.as_bytes());
     }
@@ -55,8 +55,8 @@ fn change(journal: &mut TestJournal, name: &'static str, has_record: bool) {
     journal.push_undo(name);
 }
 
-fn run(journal: &mut TestJournal, name: &'static str, has_record: bool) {
-    change(journal, name, has_record);
+fn run_operation(journal: &mut TestJournal, name: &'static str, has_record: bool) {
+    make_change(journal, name, has_record);
     let operation = journal.finish(GroupWriteKind::Plain, Timestamp::from_millis(1));
     journal.defer(operation, Timers::<()>::new().deadline(Monotonic::from_millis(5)), name);
 }
@@ -72,10 +72,10 @@ fn keys(write: &GroupWrite) -> Vec<&[u8]> {
 #[test]
 fn operations_share_the_next_write_and_wait_for_the_high_watermark() {
     let mut journal = journal();
-    run(&mut journal, "a", true);
+    run_operation(&mut journal, "a", true);
     let first = journal.poll_write().unwrap();
-    run(&mut journal, "b", true);
-    run(&mut journal, "c", true);
+    run_operation(&mut journal, "b", true);
+    run_operation(&mut journal, "c", true);
     assert_eq!(journal.poll_write(), None);
     journal.appended(first.id(), Ok(7));
     assert_eq!(keys(&journal.poll_write().unwrap()), [b"b", b"c"]);
@@ -91,19 +91,19 @@ fn operations_share_the_next_write_and_wait_for_the_high_watermark() {
 #[test]
 fn a_rejected_write_rolls_back_all_later_operations() {
     let mut journal = journal();
-    run(&mut journal, "a", true);
+    run_operation(&mut journal, "a", true);
     let first = journal.poll_write().unwrap();
     journal.appended(first.id(), Ok(0));
     let pending_bytes = journal.pending_bytes();
-    run(&mut journal, "b", true);
+    run_operation(&mut journal, "b", true);
     let second = journal.poll_write().unwrap();
-    run(&mut journal, "c", false);
-    run(&mut journal, "d", true);
+    run_operation(&mut journal, "c", false);
+    run_operation(&mut journal, "d", true);
     let rollback = journal.appended(second.id(), Err(ErrorCode::MessageTooLarge)).unwrap();
     assert_eq!(rollback.undo, ["d", "c", "b"]);
-    let others = Err(WriteFailure::RejectedWithOthers);
-    let alone = Err(WriteFailure::Rejected(ErrorCode::MessageTooLarge));
-    assert_eq!(completed(&mut journal), [("b", alone), ("c", others), ("d", others)]);
+    let with_others = Err(WriteFailure::RejectedWithOthers);
+    let own_error = Err(WriteFailure::Rejected(ErrorCode::MessageTooLarge));
+    assert_eq!(completed(&mut journal), [("b", own_error), ("c", with_others), ("d", with_others)]);
     assert_eq!(journal.undo_entries().copied().collect::<Vec<_>>(), ["a"]);
     assert_eq!((journal.store.changes, journal.pending_bytes()), (1, pending_bytes));
     journal.appended(second.id(), Ok(1));
@@ -113,28 +113,28 @@ fn a_rejected_write_rolls_back_all_later_operations() {
 #[test]
 fn a_rolled_back_operation_leaves_no_records_or_undo_entries() {
     let mut journal = journal();
-    run(&mut journal, "a", true);
+    run_operation(&mut journal, "a", true);
     for name in ["b", "c", "d"] {
-        change(&mut journal, name, true);
+        make_change(&mut journal, name, true);
         journal.split_point();
     }
     assert_eq!(journal.roll_back_operation(), ["d", "c", "b"]);
-    run(&mut journal, "e", true);
+    run_operation(&mut journal, "e", true);
     assert_eq!(keys(&journal.poll_write().unwrap()), [b"a", b"e"]);
     assert_eq!(journal.undo_entries().copied().collect::<Vec<_>>(), ["a", "e"]);
     assert_eq!(journal.store.changes, 2);
 }
 
 #[test]
-fn a_large_operation_is_split_and_each_part_has_its_undo_entries() {
+fn a_large_operation_is_split_and_each_write_has_its_undo_entries() {
     let mut journal = journal();
     for (name, may_split) in [("a", true), ("b", false), ("c", true), ("d", true)] {
-        change(&mut journal, name, true);
+        make_change(&mut journal, name, true);
         if may_split {
             journal.split_point();
         }
     }
-    run(&mut journal, "e", true);
+    run_operation(&mut journal, "e", true);
     let first = journal.poll_write().unwrap();
     journal.appended(first.id(), Ok(0));
     let second = journal.poll_write().unwrap();
@@ -154,7 +154,7 @@ fn a_large_operation_is_split_and_each_part_has_its_undo_entries() {
 #[test]
 fn an_operation_without_records_completes_at_once_in_an_idle_journal() {
     let mut journal = journal();
-    run(&mut journal, "a", false);
+    run_operation(&mut journal, "a", false);
     assert_eq!(completed(&mut journal), [("a", Ok(()))]);
     assert_eq!((journal.undo_entries().count(), journal.store.committed), (0, 1));
 }
@@ -162,7 +162,7 @@ fn an_operation_without_records_completes_at_once_in_an_idle_journal() {
 #[test]
 fn a_timeout_rolls_nothing_back() {
     let mut journal = journal();
-    run(&mut journal, "a", true);
+    run_operation(&mut journal, "a", true);
     assert_eq!(journal.next_due().map(Deadline::at), Some(Monotonic::from_millis(5)));
     journal.time_out();
     assert_eq!(completed(&mut journal), [("a", Err(WriteFailure::TimedOut))]);

@@ -22,8 +22,8 @@ pub(super) fn assign(group: &TaskGroupSpec<'_>) -> Result<TaskAssignment, Assign
     let by_partition = state.by_partition();
     state.assign_active(&by_partition)?;
     if group.standby_replicas > 0 {
-        state.keep_standbys(&by_partition, group.standby_replicas);
-        state.spread_standbys();
+        state.assign_sticky_standbys(&by_partition, group.standby_replicas);
+        state.assign_remaining_standbys();
     }
     Ok(state.finish(group.members.len()))
 }
@@ -37,8 +37,8 @@ struct Task {
     /// The task's range in `AssignorState::candidates`.
     candidates: Range<usize>,
     owner: Option<usize>,
-    /// The task's range in `AssignorState::standbys` after `keep_standbys`.
-    kept_standbys: Range<usize>,
+    /// The task's range in `AssignorState::standbys` after `assign_sticky_standbys`.
+    sticky_standbys: Range<usize>,
     missing_standbys: u32,
 }
 
@@ -97,7 +97,7 @@ impl AssignorState {
         state
     }
 
-    fn index(&self, id: TaskId) -> Option<usize> {
+    fn task_index(&self, id: TaskId) -> Option<usize> {
         let mut tasks = self.subtopologies.get(usize::try_from(id.subtopology).ok()?)?.clone();
         tasks.nth(usize::try_from(id.partition).ok()?)
     }
@@ -105,22 +105,22 @@ impl AssignorState {
     /// Finds the previous owner and the candidates of each task.
     fn read_previous_assignment(&mut self, group: &TaskGroupSpec<'_>) {
         // For each task, the index of its latest candidate.
-        let mut latest = vec![usize::MAX; self.tasks.len()];
+        let mut last_candidate = vec![usize::MAX; self.tasks.len()];
         for (member, spec) in group.members.iter().enumerate() {
             for &id in spec.active {
-                if let Some(task) = self.index(id) {
+                if let Some(task) = self.task_index(id) {
                     self.tasks[task].previous_owner = Some(member);
                 }
             }
             let standbys = spec.standby.iter().map(|&id| (id, true, 0));
             let offsets = spec.task_offsets.iter().map(|&(id, offset)| (id, false, offset));
             for (id, is_standby, offset) in standbys.chain(offsets) {
-                let Some(task) = self.index(id) else { continue };
+                let Some(task) = self.task_index(id) else { continue };
                 let (is_standby, offset) = (Reverse(is_standby), Reverse(offset));
-                match self.candidates.get_mut(latest[task]) {
+                match self.candidates.get_mut(last_candidate[task]) {
                     Some(candidate) if candidate.member == member => candidate.offset = offset,
                     _ => {
-                        latest[task] = self.candidates.len();
+                        last_candidate[task] = self.candidates.len();
                         self.candidates.push(Candidate { task, is_standby, offset, member });
                     }
                 }
@@ -146,11 +146,11 @@ impl AssignorState {
 
     fn assign_active(&mut self, by_partition: &[usize]) -> Result<(), AssignorError> {
         for &task in by_partition {
-            self.keep_active(task, self.tasks[task].previous_owner);
+            self.assign_if_below_quota(task, self.tasks[task].previous_owner);
         }
         for &task in by_partition {
             if self.tasks[task].owner.is_none() {
-                self.keep_active(task, self.best_candidate(task));
+                self.assign_if_below_quota(task, self.best_candidate(task));
             }
         }
         let mut heap = self.loads.heap();
@@ -167,8 +167,9 @@ impl AssignorState {
     }
 
     /// Makes the member the task's owner if it is below its quota.
-    fn keep_active(&mut self, task: usize, member: Option<usize>) {
-        let is_below_quota = |&member: &usize| self.active_quota.admits(self.loads.counts[member]);
+    fn assign_if_below_quota(&mut self, task: usize, member: Option<usize>) {
+        let is_below_quota =
+            |&member: &usize| self.active_quota.has_room(self.loads.counts[member]);
         if let Some(member) = member.filter(is_below_quota) {
             self.tasks[task].owner = Some(member);
             self.loads.add_to_member(member);
@@ -197,8 +198,8 @@ impl AssignorState {
 
     /// Marks the processes that have the task.
     fn mark_holders(&mut self, task: usize) {
-        let Task { owner, ref kept_standbys, .. } = self.tasks[task];
-        let standbys = self.standbys[kept_standbys.clone()].iter().map(|&(_, member)| member);
+        let Task { owner, ref sticky_standbys, .. } = self.tasks[task];
+        let standbys = self.standbys[sticky_standbys.clone()].iter().map(|&(_, member)| member);
         for member in standbys.chain(owner) {
             self.held_task[self.loads.process_of[member]] = Some(task);
         }
@@ -212,7 +213,7 @@ impl AssignorState {
     }
 
     /// Assigns each standby to a member that already has the task's state, if there is one.
-    fn keep_standbys(&mut self, by_partition: &[usize], replicas: u32) {
+    fn assign_sticky_standbys(&mut self, by_partition: &[usize], replicas: u32) {
         for &task in by_partition.iter().rev() {
             if !self.tasks[task].is_stateful {
                 continue;
@@ -226,19 +227,19 @@ impl AssignorState {
                 self.push_standby(task, member);
                 missing -= 1;
             }
-            self.tasks[task].kept_standbys = start..self.standbys.len();
+            self.tasks[task].sticky_standbys = start..self.standbys.len();
             self.tasks[task].missing_standbys = missing;
         }
     }
 
     fn standby_with_state(&self, task: usize) -> Option<usize> {
-        let is_below_quota = |&member: &usize| self.total_quota.admits(self.loads.counts[member]);
+        let is_below_quota = |&member: &usize| self.total_quota.has_room(self.loads.counts[member]);
         let previous = self.tasks[task].previous_owner.filter(|&it| !self.process_has(it, task));
         previous.filter(is_below_quota).or_else(|| self.best_candidate(task).filter(is_below_quota))
     }
 
     /// Assigns the missing standbys to the least loaded processes that do not have their task.
-    fn spread_standbys(&mut self) {
+    fn assign_remaining_standbys(&mut self) {
         let mut heap = self.loads.heap();
         let mut popped = Vec::new();
         for task in (0..self.tasks.len()).rev() {
@@ -313,7 +314,7 @@ impl Quota {
         Self { remaining, per_member: if members == 0 { 0 } else { tasks.div_ceil(members) } }
     }
 
-    const fn admits(&self, count: u64) -> bool {
+    const fn has_room(&self, count: u64) -> bool {
         count < self.per_member
     }
 
@@ -386,12 +387,12 @@ impl Loads {
         let mut process_of = vec![0; members.len()];
         let mut processes = Vec::new();
         let mut end = 0;
-        for peers in by_process.chunk_by(|one, next| process_id(one) == process_id(next)) {
-            for &member in peers {
+        for same_process in by_process.chunk_by(|one, next| process_id(one) == process_id(next)) {
+            for &member in same_process {
                 process_of[member] = processes.len();
             }
-            let load = Load { tasks: 0, members: peers.len() as u64 };
-            let members = end..end + peers.len();
+            let load = Load { tasks: 0, members: same_process.len() as u64 };
+            let members = end..end + same_process.len();
             end = members.end;
             processes.push(Process { load, members, heap: LoadHeap::default() });
         }

@@ -39,7 +39,7 @@ impl UndoLog for OffsetStore {
             self.offset_metadata.release(before.metadata);
             match kind {
                 ChangeKind::Committed => {}
-                ChangeKind::Removed => self.clear_slot(key, self.undo_start),
+                ChangeKind::Removed => self.remove_deleted_slot(key, self.undo_start),
                 ChangeKind::Pending(_) => self.release(key),
                 ChangeKind::Created(_) => self.release_group(key.group),
             }
@@ -49,8 +49,8 @@ impl UndoLog for OffsetStore {
     }
 
     fn roll_back_to(&mut self, position: u32) {
-        let left = self.entries_before(position);
-        while self.undo_log.len() > left
+        let kept_entries = self.entries_before(position);
+        while self.undo_log.len() > kept_entries
             && let Some(UndoEntry { key, kind, before }) = self.undo_log.pop_back()
         {
             match kind {
@@ -103,7 +103,7 @@ impl OffsetStore {
     }
 
     /// Removes the slot of a deleted offset, if the deletion at `position` is its last change.
-    fn clear_slot(&mut self, key: Key, position: u32) {
+    fn remove_deleted_slot(&mut self, key: Key, position: u32) {
         let Some(group) = self.groups.get_mut(key.group) else { return };
         let slot = group.pages.get(key.topic, key.partition);
         if slot.is_some_and(|slot| slot.is_vacant() && slot.change == position) {
@@ -119,10 +119,10 @@ impl OffsetStore {
         }
     }
 
-    /// Returns the index of the undo entry that wrote `slot`, if that index is less than `below`.
-    fn undo_index(&self, slot: &Slot, key: Key, below: usize) -> Option<usize> {
+    /// Returns the index of the undo entry that wrote `slot`, if it is less than `end_index`.
+    fn undo_index(&self, slot: &Slot, key: Key, end_index: usize) -> Option<usize> {
         let index = slot.change.wrapping_sub(self.undo_start) as usize;
-        let entry = self.undo_log.get(index).filter(|_| index < below)?;
+        let entry = self.undo_log.get(index).filter(|_| index < end_index)?;
         let is_same_slot =
             entry.key == key && matches!(entry.kind, ChangeKind::Committed | ChangeKind::Removed);
         is_same_slot.then_some(index)
@@ -134,10 +134,10 @@ impl OffsetStore {
         key: Key,
         mut slot: &'a Slot,
     ) -> Option<&'a Slot> {
-        let mut below = self.undo_log.len();
-        while let Some(index) = self.undo_index(slot, key, below) {
+        let mut end_index = self.undo_log.len();
+        while let Some(index) = self.undo_index(slot, key, end_index) {
             slot = &self.undo_log.get(index)?.before;
-            below = index;
+            end_index = index;
         }
         (!slot.is_vacant()).then_some(slot)
     }
