@@ -3,10 +3,11 @@
 use crate::metadata::{MetadataImage, TopicView};
 use alloc::collections::BTreeSet;
 use core::fmt;
+use core::num::Wrapping;
 
 const MURMUR3_SEED: u32 = 104_729;
 
-const HASH_MULTIPLIER: i64 = 63;
+const HASH_MULTIPLIER: Wrapping<i64> = Wrapping(63);
 
 /// A topic's hash by the formula in the first draft of KIP-1101: order-independent sums of 64-bit
 /// hashes.
@@ -31,19 +32,18 @@ impl DraftTopicHash {
     /// rack counts once per partition.
     pub fn of(image: &(impl MetadataImage + ?Sized), topic: TopicView<'_>) -> Self {
         let count = topic.partition_count();
-        let mut topic_part = times_multiplier(i64::from(java_hash_code(topic.id().as_u128())));
-        topic_part = times_multiplier(topic_part.wrapping_add(murmur3(topic.name().as_bytes())));
-        topic_part = times_multiplier(topic_part.wrapping_add(hash_i32(count)));
-        let mut sum = 0_i64;
+        let mut hash = HASH_MULTIPLIER * Wrapping(i64::from(java_hash_code(topic.id().as_u128())));
+        hash = HASH_MULTIPLIER * (hash + Wrapping(murmur3(topic.name().as_bytes())));
+        hash = HASH_MULTIPLIER * (hash + Wrapping(hash_i32(count)));
         for partition in 0..count {
-            sum = sum.wrapping_add(times_multiplier(hash_i32(partition)));
+            hash += HASH_MULTIPLIER * Wrapping(hash_i32(partition));
             let replicas = topic.replicas(partition).unwrap_or_default();
             let racks = replicas.iter().filter_map(|&broker| image.rack(broker));
             for rack in racks.collect::<BTreeSet<_>>() {
-                sum = sum.wrapping_add(murmur3(rack.as_bytes()));
+                hash += murmur3(rack.as_bytes());
             }
         }
-        Self(topic_part.wrapping_add(sum))
+        Self(hash.0)
     }
 
     /// Returns the hash value.
@@ -56,10 +56,6 @@ impl fmt::Debug for DraftTopicHash {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "DraftTopicHash({})", self.0)
     }
-}
-
-const fn times_multiplier(value: i64) -> i64 {
-    value.wrapping_mul(HASH_MULTIPLIER)
 }
 
 /// Java's `UUID.hashCode`: the XOR of its 32-bit words.

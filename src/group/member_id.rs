@@ -18,11 +18,10 @@ pub(super) fn random_uuid(random: &mut dyn Random) -> Uuid {
 /// Generates a member id as clients of `ConsumerGroupHeartbeat` version 1 do: 16 random bytes in
 /// URL-safe base64 that do not begin with `-`.
 pub(super) fn generate_member_id(random: &mut dyn Random) -> Box<str> {
-    let id = loop {
+    loop {
         let id = base64_id::encode(random_uuid(random).as_u128());
         if !id.starts_with(b"-") {
-            break id;
+            return core::str::from_utf8(&id).unwrap_or_default().into();
         }
-    };
-    core::str::from_utf8(&id).unwrap_or_default().into()
+    }
 }

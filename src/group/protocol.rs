@@ -124,24 +124,15 @@ impl<'a> Subscription<'a> {
     pub fn decode(bytes: &'a [u8]) -> Result<Self, ProtocolError> {
         let reader = &mut Reader::new(bytes);
         let version = read_version(reader)?;
-        let mut subscription = Self {
-            version,
-            topics: List::read(reader, ENCODING, "topics")?,
-            user_data: reader.nullable_bytes("user data")?,
-            owned: List::default(),
-            generation: -1,
-            rack_id: None,
+        let topics = List::read(reader, ENCODING, "topics")?;
+        let user_data = reader.nullable_bytes("user data")?;
+        let owned = match version {
+            0 => List::default(),
+            _ => List::read(reader, ENCODING, "owned partitions")?,
         };
-        if version >= 1 {
-            subscription.owned = List::read(reader, ENCODING, "owned partitions")?;
-        }
-        if version >= 2 {
-            subscription.generation = reader.int32("generation")?;
-        }
-        if version >= 3 {
-            subscription.rack_id = reader.nullable_string_bytes("rack id")?.map(Text::from);
-        }
-        Ok(subscription)
+        let generation = if version >= 2 { reader.int32("generation")? } else { -1 };
+        let rack_id = if version >= 3 { reader.nullable_string_bytes("rack id")? } else { None };
+        Ok(Self { version, topics, user_data, owned, generation, rack_id: rack_id.map(Text::from) })
     }
 
     /// Appends the subscription to `out` without the fields that its version lacks. O(bytes).

@@ -312,11 +312,8 @@ impl Subscriptions {
             brokers.insert(broker);
         }
         let has_replica = |topic: TopicView<'_>| {
-            let mut partitions = 0..topic.partition_count();
-            partitions.any(|partition| {
-                let replicas = topic.replicas(partition).unwrap_or_default();
-                replicas.iter().any(|broker| broker_ids.binary_search(broker).is_ok())
-            })
+            let replicas = (0..topic.partition_count()).filter_map(|it| topic.replicas(it));
+            replicas.flatten().any(|broker| broker_ids.binary_search(broker).is_ok())
         };
         let mut changed = Vec::new();
         for (key, topic) in self.topics.iter_mut() {

@@ -229,16 +229,11 @@ impl TopicHasher {
 
     /// Feeds the buffer to the streaming hasher of a large topic.
     #[inline(never)]
-    fn flush(&mut self, streaming: &mut Option<RawHasher<[u8; DEFAULT_SECRET_LENGTH]>>) {
-        if streaming.is_none() {
-            // Seed 0 makes this secret the default one.
-            let secret = SecretBuffer::with_seed(0, [0; DEFAULT_SECRET_LENGTH]);
-            *streaming = secret.ok().map(RawHasher::new);
-        }
-        if let Some(hasher) = streaming {
-            hasher.write(&self.buffer);
-            self.buffer.clear();
-        }
+    fn flush(&mut self, streaming: &mut Option<RawHasher<&'static [u8; DEFAULT_SECRET_LENGTH]>>) {
+        streaming
+            .get_or_insert_with(|| RawHasher::new(SecretBuffer::default()))
+            .write(&self.buffer);
+        self.buffer.clear();
     }
 }
 

@@ -1,7 +1,6 @@
 //! Balances the subscribers of one topic. The *size* of a member is its number of assigned
 //! partitions, over all topics.
 
-use alloc::vec;
 use alloc::vec::Vec;
 use core::mem;
 
@@ -123,9 +122,8 @@ impl MemberSizes {
 
     /// Sorts members by size, then by index.
     fn sort_by_size(&self, members: MemberSet<'_>, range: SizeRange, by_size: &mut Vec<u32>) {
-        let bucket_of = |member| self.of(member) - range.min;
         let bucket_count = range.max - range.min + 1;
-        // A counting sort is faster only if many members have the same size. The loops use
+        // A counting sort is faster only if many members have the same size. The loop uses
         // `for_each`, which iterates over the bitset word by word.
         if bucket_count > members.len() / 8 {
             by_size.clear();
@@ -134,15 +132,8 @@ impl MemberSizes {
             by_size.sort_by_key(|&member| self.of(member));
             return;
         }
-        let mut lengths = vec![0; bucket_count];
-        members.iter().for_each(|member| {
-            if let Some(length) = lengths.get_mut(bucket_of(member)) {
-                *length += 1;
-            }
-        });
-        let mut sorted = Buckets::new(lengths);
-        members.iter().for_each(|member| sorted.push(bucket_of(member), member));
-        *by_size = sorted.items;
+        let pairs = members.iter().map(|member| (self.of(member) - range.min, member));
+        *by_size = Buckets::collect(bucket_count, pairs).items;
     }
 }
 

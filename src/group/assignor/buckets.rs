@@ -16,12 +16,29 @@ pub(in crate::group) struct Buckets<T> {
 
 impl<T: Clone + Default> Buckets<T> {
     /// Creates empty buckets. Fill each bucket to exactly its length before reading any.
-    pub(in crate::group) fn new(mut lengths: Vec<usize>) -> Self {
+    pub(super) fn new(mut lengths: Vec<usize>) -> Self {
         let total = lengths.iter_mut().fold(0, |start, length| start + mem::replace(length, start));
         Self { items: vec![T::default(); total], ends: lengths }
     }
 
-    pub(in crate::group) fn push(&mut self, bucket: usize, item: T) {
+    /// Sorts (bucket, item) pairs into `count` buckets, stably. It iterates with `for_each`, which
+    /// reads a bitset word by word.
+    pub(in crate::group) fn collect(
+        count: usize,
+        pairs: impl Iterator<Item = (usize, T)> + Clone,
+    ) -> Self {
+        let mut lengths = vec![0; count];
+        pairs.clone().for_each(|(bucket, _)| {
+            if let Some(length) = lengths.get_mut(bucket) {
+                *length += 1;
+            }
+        });
+        let mut buckets = Self::new(lengths);
+        pairs.for_each(|(bucket, item)| buckets.push(bucket, item));
+        buckets
+    }
+
+    pub(super) fn push(&mut self, bucket: usize, item: T) {
         if let Some(end) = self.ends.get_mut(bucket)
             && let Some(slot) = self.items.get_mut(*end)
         {

@@ -133,20 +133,10 @@ impl Subscribers {
             }
         }
 
-        let (mut lengths, mut counts) = (vec![0; topics], vec![0; topics]);
-        for &(topic, word) in &topic_words {
-            if let Some((length, count)) =
-                lengths.get_mut(topic as usize).zip(counts.get_mut(topic as usize))
-            {
-                *length += 1;
-                *count += word.bits.count_ones();
-            }
-        }
-        let mut words = Buckets::new(lengths);
-        for (topic, word) in topic_words {
-            words.push(topic as usize, word);
-        }
-        Ok(Self { words, counts })
+        let pairs = topic_words.iter().map(|&(topic, word)| (topic as usize, word));
+        let words = Buckets::collect(topics, pairs);
+        let counts = words.iter().map(|words| words.iter().map(|it| it.bits.count_ones()).sum());
+        Ok(Self { counts: counts.collect(), words })
     }
 
     pub(super) fn by_topic(&self) -> impl Iterator<Item = MemberSet<'_>> {
@@ -186,7 +176,7 @@ impl<'a> MemberSet<'a> {
     }
 
     /// The members in ascending order.
-    pub(super) fn iter(self) -> impl Iterator<Item = u32> {
+    pub(super) fn iter(self) -> impl Iterator<Item = u32> + Clone {
         self.words.iter().flat_map(|&BitsetWord { index, mut bits }| {
             iter::from_fn(move || {
                 let lowest = bits.trailing_zeros();

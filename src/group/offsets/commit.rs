@@ -68,19 +68,18 @@ impl OffsetStore {
         };
         let validator =
             may_commit(group, &commit.caller, producer_id.is_some()).inspect_err(log_error)?;
+        let validate = |offset| validator.partition(offset).inspect_err(log_error);
         let new_group = if group.is_some() {
             Usage::NONE
         } else {
             let bytes = context.new_group_bytes + Self::new_group_bytes(commit.group_id);
             Usage { groups: 1, bytes, ..Usage::NONE }
         };
-        let added_usage =
-            |group| self.added_usage(commit, group, producer_id.is_some()) + new_group;
+        let check_quota = |group| {
+            context.quota.check(self.added_usage(commit, group, producer_id.is_some()) + new_group)
+        };
         // Fast path: if the quota allows even counting all offsets as new, skip their lookups.
-        let checked = context
-            .quota
-            .check(added_usage(None))
-            .or_else(|_| context.quota.check(added_usage(existing_key)));
+        let checked = check_quota(None).or_else(|_| check_quota(existing_key));
         checked.map_err(OffsetsError::Limit).inspect_err(log_error)?;
         // Deviation: Kafka's sum overflows instead of saturating, so an offset that is to be kept
         // forever expires at once.
@@ -108,14 +107,11 @@ impl OffsetStore {
                 OffsetCommitKey { group_id, topic: first.topic.into(), partition: first.partition };
             let value = record_value(first, time, expire_time);
             let fields = |it| record_value(it, time, expire_time).partition_fields(it.partition);
-            validator.partition(first).inspect_err(log_error)?;
+            validate(first)?;
             let names = chunk.len().saturating_mul(commit.group_id.len() + first.topic.len());
             names_bytes_left = names_bytes_left.checked_sub(names).ok_or(BATCH_TOO_LARGE)?;
             records.put_offsets(&key, &value, others.iter().map(fields))?;
-            others
-                .iter()
-                .try_for_each(|offset| validator.partition(offset))
-                .inspect_err(log_error)?;
+            others.iter().try_for_each(validate)?;
             self.apply_offsets(group_key, key.topic, &value, chunk.iter().map(fields), producer_id);
         }
         let is_written = commit.offsets.len() > rejected.places.len();

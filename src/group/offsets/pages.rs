@@ -27,7 +27,7 @@ pub(super) const PAGE_BYTES: usize =
     heap::tree_entry::<(PageKey, Vec<Slot>)>() + heap::allocation(1) + heap::tree_entry::<u32>();
 
 /// A committed or pending offset, or the vacant slot of a deleted offset.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Slot {
     pub(super) offset: i64,
     /// The commit timestamp, in milliseconds.
@@ -44,16 +44,8 @@ pub(super) struct Slot {
 }
 
 impl Slot {
-    pub(super) const fn vacant(partition: i32) -> Self {
-        Self {
-            offset: 0,
-            commit_time: 0,
-            sequence: 0,
-            leader_epoch: 0,
-            partition,
-            metadata: VACANT,
-            change: 0,
-        }
+    pub(super) fn vacant(partition: i32) -> Self {
+        Self { partition, metadata: VACANT, ..Self::default() }
     }
 
     pub(super) const fn is_vacant(&self) -> bool {
@@ -89,11 +81,13 @@ pub(super) enum Pages {
 /// The memory of [`Pages::Many`] without its pages.
 const PAGE_MAP_BYTES: usize = heap::tree::<(PageKey, Vec<Slot>)>(0);
 
-impl Pages {
-    pub(super) const fn new() -> Self {
+impl Default for Pages {
+    fn default() -> Self {
         Self::One(PageKey { topic: 0, index: 0 }, Vec::new())
     }
+}
 
+impl Pages {
     pub(super) fn is_empty(&self) -> bool {
         match self {
             Self::One(_, slots) => slots.is_empty(),
@@ -172,7 +166,7 @@ impl Pages {
         if is_page_removed && let Self::Many(pages) = self {
             pages.remove(&PageKey::of(topic, partition));
             if pages.is_empty() {
-                *self = Self::new();
+                *self = Self::default();
                 *bytes -= PAGE_MAP_BYTES;
             }
         }

@@ -196,12 +196,7 @@ impl OffsetStore {
 
     /// Schedules the expiration of a group, if it is empty. O(log groups).
     pub(in crate::group) fn schedule_if_empty(&mut self, group_id: Text<'_>, view: &GroupView<'_>) {
-        let is_empty = match view {
-            GroupView::Classic(group) => group.state == ClassicState::Empty,
-            GroupView::Consumer(group) => group.empty_since.is_some(),
-            GroupView::Share => false,
-        };
-        if is_empty {
+        if view.is_empty() {
             let since = match view.expiry_base() {
                 ExpiryBase::Since(since) => Some(since),
                 _ => None,

@@ -142,18 +142,21 @@ impl GroupView<'_> {
         has_pending_members: false,
     });
 
+    /// Whether the group has no members. A dead group and a share group do not count as empty.
+    pub(super) fn is_empty(&self) -> bool {
+        match self {
+            Self::Classic(group) => group.state == ClassicState::Empty,
+            Self::Consumer(group) => group.empty_since.is_some(),
+            Self::Share => false,
+        }
+    }
+
     /// Whether the group may be deleted once it has no offsets.
     ///
     /// Deviation: Kafka deletes a group that has pending members. Their `JoinGroup` then fails, and
     /// they re-join without a member id.
-    pub(super) const fn is_unused(&self) -> bool {
-        match self {
-            Self::Classic(group) => {
-                matches!(group.state, ClassicState::Empty) && !group.has_pending_members
-            }
-            Self::Consumer(group) => group.empty_since.is_some(),
-            Self::Share => false,
-        }
+    pub(super) fn is_unused(&self) -> bool {
+        self.is_empty() && !matches!(self, Self::Classic(group) if group.has_pending_members)
     }
 
     /// Whether the group subscribes to a topic. An unknown consumer subscription counts as `true`.

@@ -104,7 +104,7 @@ impl<K: Copy> Timers<K> {
         }
     }
 
-    /// Re-queues a running timer whose owner was removed and has been restored. O(log timers).
+    /// Re-queues a running timer that was postponed, or whose owner was restored. O(log timers).
     pub(crate) fn resume(&mut self, timer: &mut Option<Timer>, key: K) {
         if let Some(timer) = timer {
             timer.queued = timer.due;
@@ -128,15 +128,13 @@ impl<K: Copy> Timers<K> {
         while let Some((&queued, &key)) =
             self.queue.first_key_value().filter(|(due, _)| due.at <= now)
         {
-            let current =
-                find(owners, key).and_then(Option::as_mut).filter(|timer| timer.queued == queued);
-            match current {
-                Some(timer) if timer.due == queued => return Some((queued, key)),
-                Some(timer) => {
-                    timer.queued = timer.due;
-                    self.queue.insert(timer.due, key);
+            if let Some(slot) = find(owners, key)
+                && let Some(timer) = slot.filter(|timer| timer.queued == queued)
+            {
+                if timer.due == queued {
+                    return Some((queued, key));
                 }
-                None => {}
+                self.resume(slot, key);
             }
             self.queue.remove(&queued);
         }

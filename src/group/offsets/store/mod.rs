@@ -31,7 +31,7 @@ impl Key {
     pub(super) const FIRST: Self = Self { group: 0, topic: 0, partition: i32::MIN };
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Group {
     name: Box<[u8]>,
     pub(super) pages: Pages,
@@ -201,11 +201,9 @@ impl OffsetStore {
     /// Applies a transaction marker: commits or discards the producer's pending offsets. O(s log
     /// n), with s pending offsets.
     pub(in crate::group) fn end_transaction(&mut self, producer_id: i64, is_committed: bool) {
-        while let Some((&(_, key), &slot)) = self
-            .pending
-            .range((producer_id, Key::FIRST)..)
-            .next()
-            .filter(|((id, _), _)| *id == producer_id)
+        let first = (producer_id, Key::FIRST);
+        while let Some((&(id, key), &slot)) = self.pending.range(first..).next()
+            && id == producer_id
         {
             self.set_pending(producer_id, key, Slot::vacant(key.partition));
             let current = self.committed(key).map(|current| current.sequence);
@@ -227,15 +225,7 @@ impl OffsetStore {
         let name = name.as_bytes();
         self.groups.find_or_insert(name, || {
             self.bytes += group_bytes(name);
-            Group {
-                name: name.into(),
-                pages: Pages::new(),
-                due: NEVER,
-                offsets: 0,
-                references: 0,
-                is_created: false,
-                needs_check: false,
-            }
+            Group { name: name.into(), due: NEVER, ..Group::default() }
         })
     }
 
@@ -313,16 +303,14 @@ impl OffsetStore {
 
     #[inline]
     pub(super) fn set_created(&mut self, group_key: u32, is_created: bool) {
-        let Some(group) =
-            self.groups.get_mut(group_key).filter(|group| group.is_created != is_created)
-        else {
-            return;
-        };
-        group.is_created = is_created;
-        group.references += 1;
-        let (key, kind) =
-            (Key { group: group_key, ..Key::FIRST }, ChangeKind::Created(!is_created));
-        self.undo_log.push_back(UndoEntry { key, kind, before: Slot::vacant(key.partition) });
+        let Some(group) = self.groups.get_mut(group_key) else { return };
+        if group.is_created != is_created {
+            group.is_created = is_created;
+            group.references += 1;
+            let key = Key { group: group_key, ..Key::FIRST };
+            let kind = ChangeKind::Created(!is_created);
+            self.undo_log.push_back(UndoEntry { key, kind, before: Slot::vacant(key.partition) });
+        }
     }
 
     /// Resolves a key to its group id, topic name and partition.
@@ -532,31 +520,27 @@ impl OffsetStore {
         self.undo_log.push_back(UndoEntry { key, kind: ChangeKind::Pending(producer_id), before });
     }
 
+    /// Like `set_pending`, but adds no undo entry. Returns the previous slot.
     fn put_pending(&mut self, producer_id: i64, key: Key, slot: Slot) -> Slot {
-        let before = if slot.is_vacant() {
-            self.pending.remove(&(producer_id, key))
-        } else {
-            self.pending.insert((producer_id, key), slot)
-        };
         let key_bytes =
             self.groups.get(key.group).map_or(0, |group| heap::long_key_bytes(&group.name));
-        match (before.is_some(), slot.is_vacant()) {
-            (false, false) => {
+        let vacant = Slot::vacant(key.partition);
+        if !slot.is_vacant() {
+            return self.pending.insert((producer_id, key), slot).unwrap_or_else(|| {
                 self.bytes += key_bytes;
                 self.pending_index.insert((key, producer_id));
                 self.retain(key);
-            }
-            (true, true) => {
-                self.bytes -= key_bytes;
-                self.pending_index.remove(&(key, producer_id));
-                if self.groups.get(key.group).is_some_and(|group| group.offsets == 0) {
-                    self.schedule_expiration(key.group, NEXT_EXPIRATION);
-                }
-                self.release(key);
-            }
-            _ => {}
+                vacant
+            });
         }
-        before.unwrap_or_else(|| Slot::vacant(key.partition))
+        let Some(before) = self.pending.remove(&(producer_id, key)) else { return vacant };
+        self.bytes -= key_bytes;
+        self.pending_index.remove(&(key, producer_id));
+        if self.groups.get(key.group).is_some_and(|group| group.offsets == 0) {
+            self.schedule_expiration(key.group, NEXT_EXPIRATION);
+        }
+        self.release(key);
+        before
     }
 
     fn retain(&mut self, key: Key) {

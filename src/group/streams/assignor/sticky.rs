@@ -268,25 +268,13 @@ impl AssignorState {
 
     fn finish(mut self, members: usize) -> TaskAssignment {
         self.standbys.sort_unstable_by_key(|&(task, _)| task);
-        let active = self.tasks.iter().filter_map(|task| Some((task.id, task.owner?)));
-        let standby = self.standbys.iter().map(|&(task, member)| (self.tasks[task].id, member));
-        TaskAssignment { active: by_member(active, members), standby: by_member(standby, members) }
+        let active = self.tasks.iter().filter_map(|task| Some((task.owner?, task.id)));
+        let standby = self.standbys.iter().map(|&(task, member)| (member, self.tasks[task].id));
+        TaskAssignment {
+            active: Buckets::collect(members, active),
+            standby: Buckets::collect(members, standby),
+        }
     }
-}
-
-fn by_member(
-    tasks: impl Iterator<Item = (TaskId, usize)> + Clone,
-    members: usize,
-) -> Buckets<TaskId> {
-    let mut lengths = vec![0; members];
-    for (_, member) in tasks.clone() {
-        lengths[member] += 1;
-    }
-    let mut buckets = Buckets::new(lengths);
-    for (task, member) in tasks {
-        buckets.push(member, task);
-    }
-    buckets
 }
 
 /// Tasks per member, as a fraction.
