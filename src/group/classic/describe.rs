@@ -133,9 +133,9 @@ impl<'a> InspectedClassicMember<'a> {
             session: slot.session.as_ref().map(Timer::at),
             rebalance_timeout_ms: member.rebalance_timeout_ms,
             is_new: member.is_new,
-            awaits_join: member.join().is_some(),
+            awaits_join: member.awaiting_join().is_some(),
             awaits_sync: member.sync.is_some(),
-            parked: { member.join().or(member.sync) }
+            parked: { member.awaiting_join().or(member.sync) }
                 .filter(|awaiting| !awaiting.has_response)
                 .map(|awaiting| awaiting.request),
             owes_sync: member.is_sync_pending(),
@@ -147,10 +147,10 @@ impl<'a> InspectedClassicMember<'a> {
 }
 
 impl<'a> InspectedClassicGroup<'a> {
-    pub(in crate::group) fn new(group_id: &'a str, born: u64, classic: &'a ClassicGroup) -> Self {
+    pub(in crate::group) fn new(group_id: &'a str, serial: u64, classic: &'a ClassicGroup) -> Self {
         Self {
             group_id,
-            born,
+            born: serial,
             state: classic.state,
             changed: classic.state_time,
             generation: classic.generation,

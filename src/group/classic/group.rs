@@ -91,7 +91,7 @@ pub(in crate::group) struct ClassicGroup {
     /// The sorted ids of the consumer protocol members whose removal downgraded the group. They did
     /// not leave voluntarily, so they may still send heartbeats.
     pub(in crate::group) fenced_consumers: Box<[Box<str>]>,
-    /// The heap size of `topics`, `fenced_consumers` and the assignments, as last computed.
+    /// The heap size of `topics`, `fenced_consumers` and the assignments, from `recompute_bytes`.
     pub(super) generation_bytes: usize,
     /// The mean size of a member's assignment, to estimate whether a new member fits. Set when the
     /// group's record exceeds a batch, and cleared when the group becomes empty. Not persisted.
@@ -139,9 +139,9 @@ impl ClassicGroup {
         matches!(self.state, ClassicGroupState::Empty)
     }
 
-    /// Whether each member's owned partitions are known. O(1), but O(members) after loading a
-    /// downgraded group.
-    pub(in crate::group) fn owners_are_known(&self) -> bool {
+    /// Whether each member's owned partitions are known. O(1), but O(members) after the load of a
+    /// downgraded group, whose record omits them.
+    pub(in crate::group) fn knows_owned_partitions(&self) -> bool {
         !self.downgrade.is_some_and(|it| it.is_loaded)
             || self.members.iter().all(|(_, _, member)| member.synced_assignment.is_none())
     }
@@ -176,7 +176,7 @@ impl ClassicGroup {
     }
 
     /// The key of the request's sender, if it is a member or has a pending member id.
-    pub(super) fn joining_key(&self, join: &JoinGroup<'_>) -> Option<MemberKey> {
+    pub(super) fn find_joining_member(&self, join: &JoinGroup<'_>) -> Option<MemberKey> {
         if join.member_id.is_empty() {
             join.instance_id.and_then(|id| self.members.find_instance(id))
         } else {
@@ -186,7 +186,7 @@ impl ClassicGroup {
 
     /// The quota usage that a `JoinGroup` adds.
     pub(in crate::group) fn join_growth(&self, join: &JoinGroup<'_>) -> Usage {
-        match self.joining_key(join).map(|key| self.members.member(key)) {
+        match self.find_joining_member(join).map(|key| self.members.member(key)) {
             Some(Some(member)) => {
                 Usage::bytes(join.member_bytes().saturating_sub(member.metadata_bytes()))
             }
@@ -200,10 +200,10 @@ impl ClassicGroup {
     /// The quota usage that the assignments of a leader's `SyncGroup` add; `None` for any other
     /// `SyncGroup`.
     pub(in crate::group) fn sync_growth(&self, sync: &SyncGroup<'_>) -> Option<Usage> {
-        let is_assigning =
+        let has_assignments =
             !sync.assignments.is_empty() && self.state == ClassicGroupState::CompletingRebalance;
         let bytes = sync.assignments.iter().map(|it| heap::bytes(it.assignment.len()));
-        is_assigning
+        has_assignments
             .then(|| Usage::bytes(bytes.sum::<usize>().saturating_sub(self.generation_bytes)))
     }
 }
@@ -243,7 +243,7 @@ pub(in crate::group) struct ClassicGroupMut<'c> {
     pub(in crate::group) batch_max_bytes: usize,
     pub(in crate::group) runtime: &'c mut dyn ClassicRuntime,
     /// Groups that may have become empty, to be registered for offset expiration.
-    pub(in crate::group) emptied: &'c mut Vec<GroupKey>,
+    pub(in crate::group) emptied_groups: &'c mut Vec<GroupKey>,
     pub(in crate::group) now: Monotonic,
     pub(in crate::group) time: Timestamp,
 }
@@ -254,7 +254,7 @@ impl ClassicGroupMut<'_> {
         self.group.state_time = Some(self.time);
         if state == ClassicGroupState::Empty {
             self.group.oversized_assignment_bytes = None;
-            self.emptied.push(self.identity.key);
+            self.emptied_groups.push(self.identity.key);
         }
     }
 }

@@ -115,7 +115,7 @@ impl ClassicGroupMut<'_> {
                 return Err(ClassicGroupError::NotStatic);
             }
             let id = slot.id.clone();
-            return Ok(Some(self.add(&id, request, join)));
+            return Ok(Some(self.add_member(&id, request, join)));
         }
         let key = self.group.members.validate(join.member_id, join.instance_id)?;
         Ok(self.rejoin_member(key, request, join))
@@ -134,15 +134,15 @@ impl ClassicGroupMut<'_> {
         let key = join.instance_id.and_then(|id| members.find_instance(id)).or(key_by_id);
         let joiner = match key.and_then(|key| members.member(key)) {
             None => Joiner::Stranger,
-            Some(member) if member.join().is_some() => Joiner::Waiting,
+            Some(member) if member.awaiting_join().is_some() => Joiner::Waiting,
             Some(_) => Joiner::Member,
         };
         let max = self.config.group_max_size;
-        if accepts(self.group.state, joiner, members.len(), members.awaiting_join(), max) {
+        if accepts(self.group.state, joiner, members.len(), members.awaiting_join_count(), max) {
             return Ok(());
         }
         if let Some(key) = key {
-            self.evict(key, "the group is full");
+            self.remove_member(key, "the group is full");
         }
         // Deviation: in Kafka the other members wait for the rejected member until the rebalance
         // timeout expires.
@@ -160,12 +160,12 @@ impl ClassicGroupMut<'_> {
             return Some(self.rejoin_static_member(key, id, request, join));
         }
         if join.instance_id.is_some() || join.version < MEMBER_ID_REQUIRED_VERSION {
-            return Some(self.add(&id, request, join));
+            return Some(self.add_member(&id, request, join));
         }
-        if self.group.members.pending() >= self.config.pending_members_max
+        if self.group.members.pending_count() >= self.config.pending_members_max
             && let Some(oldest) = self.group.members.first_pending()
         {
-            self.evict(oldest, "too many member ids are pending");
+            self.remove_member(oldest, "too many member ids are pending");
         }
         let key = self.group.members.add_pending(&id, join.session_timeout_ms);
         self.renew_session(key);
@@ -174,7 +174,12 @@ impl ClassicGroupMut<'_> {
         None
     }
 
-    fn add(&mut self, id: &Arc<str>, request: RequestId, join: &JoinGroup<'_>) -> ClassicEvent {
+    fn add_member(
+        &mut self,
+        id: &Arc<str>,
+        request: RequestId,
+        join: &JoinGroup<'_>,
+    ) -> ClassicEvent {
         if let Some(initial) = &mut self.group.initial_delay {
             initial.is_extended = true;
         }
@@ -183,8 +188,8 @@ impl ClassicGroupMut<'_> {
         }
         let key = self.group.members.add(id, join);
         self.group.leader.get_or_insert(key);
-        self.group.members.set_join(key, Some(Awaiting::new(request)));
-        self.set_session(key, NEW_MEMBER_JOIN_TIMEOUT_MS);
+        self.group.members.set_awaiting_join(key, Some(Awaiting::new(request)));
+        self.set_session_timer(key, NEW_MEMBER_JOIN_TIMEOUT_MS);
         self.rebalance_or_complete("a new member has joined");
         ClassicEvent::Awaiting { key, request }
     }
@@ -247,19 +252,19 @@ impl ClassicGroupMut<'_> {
         let slot = self.group.members.slot(key)?;
         let (old_id, session_timeout_ms) = (slot.id.clone(), slot.session_timeout_ms);
         let fenced = ClassicGroupError::FencedInstance;
-        if let Some(awaiting) = self.group.members.set_join(key, None) {
+        if let Some(awaiting) = self.group.members.set_awaiting_join(key, None) {
             self.respond_to_join(awaiting, JoinAnswer::error(fenced, Some(old_id)));
         }
-        if let Some(awaiting) = self.group.members.set_sync(key, None) {
+        if let Some(awaiting) = self.group.members.set_awaiting_sync(key, None) {
             self.respond_to_sync(awaiting, fenced);
         }
-        self.cancel_session(key);
+        self.cancel_session_timer(key);
         let member = self.group.members.remove(key)?;
         let new_key = self.group.members.insert(id, session_timeout_ms, *member);
         if self.group.is_leader(key) {
             self.group.leader = Some(new_key);
         }
-        self.set_session(new_key, session_timeout_ms);
+        self.set_session_timer(new_key, session_timeout_ms);
         Some(new_key)
     }
 
@@ -314,23 +319,23 @@ impl ClassicGroupMut<'_> {
     ///
     /// Deviation: the new member id is rolled back only if the member has not received it. Kafka
     /// rolls the id back even after a response has delivered it, and then fences the member.
-    pub(super) fn complete_rejoin(&mut self, it: StaticRejoin, result: Result<(), ErrorCode>) {
-        let slot = self.group.members.slot(it.key).filter(|slot| slot.id == it.id);
+    pub(super) fn complete_rejoin(&mut self, rejoin: StaticRejoin, result: Result<(), ErrorCode>) {
+        let slot = self.group.members.slot(rejoin.key).filter(|slot| slot.id == rejoin.id);
         let Some(member) = slot.and_then(|slot| slot.member.as_deref()) else { return };
-        let awaiting = member.join().filter(|awaiting| awaiting.request == it.request);
+        let awaiting = member.awaiting_join().filter(|awaiting| awaiting.request == rejoin.request);
         match (awaiting, result) {
-            (Some(awaiting), Ok(())) => self.respond_to_rejoin(awaiting, &it),
+            (Some(awaiting), Ok(())) => self.respond_to_rejoin(awaiting, &rejoin),
             (Some(awaiting), Err(code)) => {
-                let mut response = self.group.join_response(it.key, false);
+                let mut response = self.group.join_response(rejoin.key, false);
                 response.result = Err(ClassicGroupError::Coordinator { code });
                 response.member_id = None;
-                response.leader = it.old_leader;
-                self.group.members.set_join(it.key, None);
+                response.leader = rejoin.old_leader;
+                self.group.members.set_awaiting_join(rejoin.key, None);
                 self.respond_to_join(awaiting, response);
-                self.group.members.restore_protocols(it.key, it.old_protocols);
-                self.group.members.set_timeouts(it.key, it.old_timeouts);
-                if self.group.members.find(&it.old_id).is_none() {
-                    self.replace_static_member(it.key, &it.old_id);
+                self.group.members.restore_protocols(rejoin.key, rejoin.old_protocols);
+                self.group.members.set_timeouts(rejoin.key, rejoin.old_timeouts);
+                if self.group.members.find(&rejoin.old_id).is_none() {
+                    self.replace_static_member(rejoin.key, &rejoin.old_id);
                 }
             }
             // Rebalance, so that the next generation's record persists the new member id.
@@ -341,24 +346,24 @@ impl ClassicGroupMut<'_> {
         }
     }
 
-    fn respond_to_rejoin(&mut self, awaiting: Awaiting, it: &StaticRejoin) {
-        let skip_assignment = it.can_skip_assignment && self.group.is_leader(it.key);
+    fn respond_to_rejoin(&mut self, awaiting: Awaiting, rejoin: &StaticRejoin) {
+        let skip_assignment = rejoin.can_skip_assignment && self.group.is_leader(rejoin.key);
         if skip_assignment && self.group.state == ClassicGroupState::PreparingRebalance {
             // The leader takes part in the rebalance that has begun meanwhile.
             return;
         }
-        let mut response = self.group.join_response(it.key, skip_assignment);
+        let mut response = self.group.join_response(rejoin.key, skip_assignment);
         response.skip_assignment = skip_assignment;
-        if !it.can_skip_assignment {
+        if !rejoin.can_skip_assignment {
             // Without `SkipAssignment`, send the old leader id, so that the member does not assign.
-            response.leader.clone_from(&it.old_leader);
+            response.leader.clone_from(&rejoin.old_leader);
         }
-        self.group.members.set_join(it.key, None);
+        self.group.members.set_awaiting_join(rejoin.key, None);
         self.respond_to_join(awaiting, response);
         // Deviation: the session may have expired during the wait. Kafka then never removes the
         // member.
-        if self.group.members.slot(it.key).is_some_and(|slot| slot.session.is_none()) {
-            self.renew_session(it.key);
+        if self.group.members.slot(rejoin.key).is_some_and(|slot| slot.session.is_none()) {
+            self.renew_session(rejoin.key);
         }
     }
 }

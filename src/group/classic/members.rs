@@ -22,7 +22,7 @@ use crate::sort::sort;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::group) struct Awaiting {
     pub(in crate::group) request: RequestId,
-    /// An error response was sent after a failed write. The request still counts as awaiting.
+    /// Whether a failed write caused an error response. The request still counts as awaiting.
     pub(in crate::group) has_response: bool,
 }
 
@@ -90,7 +90,7 @@ impl Member {
         self.protocols.iter().find(|it| *it.name == *protocol).map(|it| &it.metadata)
     }
 
-    pub(in crate::group) const fn join(&self) -> Option<Awaiting> {
+    pub(in crate::group) const fn awaiting_join(&self) -> Option<Awaiting> {
         self.join
     }
 
@@ -203,8 +203,8 @@ impl Members {
         let timeouts = self.iter().map(|(.., member)| member.rebalance_timeout_ms);
         self.slots.len() > DEBUG_CHECK_MAX_MEMBERS
             || count(|_| true) == self.len()
-                && self.iter_pending().count() == self.pending()
-                && self.len() + self.pending() == self.slots.len()
+                && self.iter_pending().count() == self.pending_count()
+                && self.len() + self.pending_count() == self.slots.len()
                 && count(|it| it.join.is_some()) == self.awaiting_join
                 && count(|it| it.is_sync_pending) == self.pending_syncs
                 && count(|it| it.instance_id.is_some()) == self.instances.len()
@@ -220,12 +220,12 @@ impl Members {
         self.order.length == 0
     }
 
-    pub(in crate::group) const fn pending(&self) -> usize {
+    pub(in crate::group) const fn pending_count(&self) -> usize {
         self.pending.length
     }
 
     /// How many members wait for the response to `JoinGroup`.
-    pub(in crate::group) const fn awaiting_join(&self) -> usize {
+    pub(in crate::group) const fn awaiting_join_count(&self) -> usize {
         self.awaiting_join
     }
 
@@ -271,7 +271,7 @@ impl Members {
     }
 
     /// The member that joined after the member `key`.
-    pub(in crate::group) fn after(&self, key: MemberKey) -> Option<MemberKey> {
+    pub(in crate::group) fn next_key(&self, key: MemberKey) -> Option<MemberKey> {
         self.slot(key)?.next
     }
 
@@ -294,7 +294,7 @@ impl Members {
 
     /// The pending member ids, oldest first.
     pub(in crate::group) fn iter_pending(&self) -> impl Iterator<Item = &MemberSlot> {
-        iter::successors(self.first_pending(), |&key| self.after(key))
+        iter::successors(self.first_pending(), |&key| self.next_key(key))
             .filter_map(|key| self.slots.get(key.0))
     }
 
@@ -400,8 +400,8 @@ impl Members {
 
     /// Removes a member id, and returns its member. Cancel the session timer first.
     pub(in crate::group) fn remove(&mut self, key: MemberKey) -> Option<Box<Member>> {
-        let order = if self.member(key).is_some() { &mut self.order } else { &mut self.pending };
-        order.remove(&mut self.slots, key);
+        let list = if self.member(key).is_some() { &mut self.order } else { &mut self.pending };
+        list.remove(&mut self.slots, key);
         let slot = self.slots.remove(key.0)?;
         self.bytes -= heap::allocation(slot.id.len());
         let member = slot.member?;
@@ -432,7 +432,7 @@ impl Members {
             self.protocols.replace(&mut member.protocols, join.protocols);
             self.bytes += member.metadata_bytes();
         }
-        self.set_join(key, Some(awaiting))
+        self.set_awaiting_join(key, Some(awaiting))
     }
 
     /// Restores a member's previous protocols, if all other members support at least one of them.
@@ -457,14 +457,15 @@ impl Members {
     pub(in crate::group) fn set_timeouts(
         &mut self,
         key: MemberKey,
-        (session_ms, rebalance_ms): (i32, i32),
+        (session_timeout_ms, rebalance_timeout_ms): (i32, i32),
     ) {
         if let Some(slot) = self.slots.get_mut(key.0)
             && let Some(member) = &mut slot.member
         {
-            self.rebalance_timeouts.add(rebalance_ms);
+            self.rebalance_timeouts.add(rebalance_timeout_ms);
             self.rebalance_timeouts.remove(&member.rebalance_timeout_ms);
-            (slot.session_timeout_ms, member.rebalance_timeout_ms) = (session_ms, rebalance_ms);
+            (slot.session_timeout_ms, member.rebalance_timeout_ms) =
+                (session_timeout_ms, rebalance_timeout_ms);
         }
     }
 
@@ -479,7 +480,7 @@ impl Members {
     }
 
     /// Sets or clears a member's awaiting `JoinGroup`. Returns the previous one.
-    pub(in crate::group) fn set_join(
+    pub(in crate::group) fn set_awaiting_join(
         &mut self,
         key: MemberKey,
         join: Option<Awaiting>,
@@ -492,7 +493,7 @@ impl Members {
     }
 
     /// Sets or clears a member's awaiting `SyncGroup`. Returns the previous one.
-    pub(in crate::group) fn set_sync(
+    pub(in crate::group) fn set_awaiting_sync(
         &mut self,
         key: MemberKey,
         sync: Option<Awaiting>,

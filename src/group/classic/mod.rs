@@ -23,7 +23,7 @@
 //! - GC-6: a `JoinGroup` waits only in `PreparingRebalance`, or while the write of a static
 //!   member's rejoin is in flight.
 //! - GC-7: a `SyncGroup` waits only in `CompletingRebalance`.
-//! - GC-8: the generation rises by one when a join phase ends, and at no other time.
+//! - GC-8: the generation increases by one when a join phase ends, and at no other time.
 //! - GC-9: in `CompletingRebalance` and `Stable` all members support the selected protocol.
 //! - GC-10: the `JoinGroup` responses that begin a generation have the same generation, leader and
 //!   protocol.

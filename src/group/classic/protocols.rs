@@ -161,25 +161,27 @@ where
             *last = member_count;
         }
     }
-    elect(members, |name| counts.get(name).is_some_and(|&(count, _)| count == member_count))
+    elect_protocol(members, |name| {
+        counts.get(name).is_some_and(|&(count, _)| count == member_count)
+    })
 }
 
 /// Returns the winner when each member votes for its first candidate protocol. O(names × log
 /// distinct votes).
-pub(in crate::group) fn elect<'a>(
+pub(in crate::group) fn elect_protocol<'a>(
     members: impl IntoIterator<Item: IntoIterator<Item = &'a str>>,
     is_candidate: impl Fn(&str) -> bool,
 ) -> Option<&'a str> {
     // Per protocol name: its vote count, and how many other names got a vote before it.
     let mut votes = BTreeMap::<&str, (usize, usize)>::new();
     for names in members {
-        let earlier = votes.len();
+        let vote_order = votes.len();
         let choice = names.into_iter().find(|name| votes.contains_key(name) || is_candidate(name));
         if let Some(name) = choice {
-            votes.entry(name).or_insert((0, earlier)).0 += 1;
+            votes.entry(name).or_insert((0, vote_order)).0 += 1;
         }
     }
-    let rank = |&(name, (votes, earlier)): &_| (Reverse(votes), java_bucket(name), earlier);
+    let rank = |&(name, (votes, vote_order)): &_| (Reverse(votes), java_bucket(name), vote_order);
     votes.into_iter().min_by_key(rank).map(|(name, _)| name)
 }
 
@@ -299,7 +301,8 @@ mod tests {
 
     #[test]
     fn the_most_votes_win_among_many_protocols() {
-        let winner = |votes: &'static str| elect(votes.split(' ').map(|name| [name]), |_| true);
+        let winner =
+            |votes: &'static str| elect_protocol(votes.split(' ').map(|name| [name]), |_| true);
         assert_eq!(winner("b c d e f g h i j k b k j k"), Some("k"));
         assert_eq!(winner("b c d e f g h i j k k b"), Some("b"));
         assert_eq!(winner("b c d e f g h i q a a q"), Some("q"));

@@ -9,7 +9,7 @@ use super::group::{
     ClassicGroup, ClassicGroupMut, ClassicGroupState, ClassicResponse, InitialDelay,
 };
 use super::members::{Awaiting, Member};
-use super::protocols::elect;
+use super::protocols::elect_protocol;
 use super::request::{
     ClassicGroupError, Heartbeat, JoinAnswer, JoinedMember, LeaveAnswer, LeaveGroup, LeavingMember,
 };
@@ -23,7 +23,7 @@ impl ClassicGroup {
             .members
             .iter()
             .map(|(_, _, member)| member.protocols.iter().map(|protocol| &*protocol.name));
-        let name = elect(names, |name| self.members.all_support(name))?;
+        let name = elect_protocol(names, |name| self.members.all_support(name))?;
         let (_, _, first) = self.members.iter().next()?;
         first.protocols.iter().find(|protocol| *protocol.name == *name).map(|it| it.name.clone())
     }
@@ -61,12 +61,16 @@ impl ClassicGroup {
     ) {
         let mut next = self.members.first();
         while let Some(key) = next {
-            next = self.members.after(key);
-            if let Some(join) = self.members.set_join(key, None).filter(|it| !it.has_response) {
+            next = self.members.next_key(key);
+            if let Some(join) =
+                self.members.set_awaiting_join(key, None).filter(|it| !it.has_response)
+            {
                 let id = self.members.slot(key).map(|slot| slot.id.clone());
                 respond(join.request, ClassicResponse::Join(JoinAnswer::error(error, id)));
             }
-            if let Some(sync) = self.members.set_sync(key, None).filter(|it| !it.has_response) {
+            if let Some(sync) =
+                self.members.set_awaiting_sync(key, None).filter(|it| !it.has_response)
+            {
                 respond(sync.request, ClassicResponse::Sync(Err(error)));
             }
         }
@@ -95,7 +99,7 @@ impl ClassicGroupMut<'_> {
     pub(in crate::group) fn rebalance(&mut self, reason: &'static str) {
         info!(group = self.id, generation = self.group.generation, reason, "preparing a rebalance");
         if self.group.state == ClassicGroupState::CompletingRebalance {
-            self.drop_assignments(ClassicGroupError::Rebalancing);
+            self.clear_assignments(ClassicGroupError::Rebalancing);
         }
         if !self.group.members.have_all_synced() {
             self.each_member(|handle, key| handle.group.members.set_sync_pending(key, false));
@@ -121,20 +125,20 @@ impl ClassicGroupMut<'_> {
     pub(in crate::group) fn each_member(&mut self, mut each: impl FnMut(&mut Self, MemberKey)) {
         let mut next = self.group.members.first();
         while let Some(key) = next {
-            next = self.group.members.after(key);
+            next = self.group.members.next_key(key);
             each(self, key);
         }
     }
 
-    /// Drops the assignments, and fails the requests that wait for them.
-    pub(super) fn drop_assignments(&mut self, error: ClassicGroupError) {
+    /// Clears the assignments, and fails the `SyncGroup` requests that wait for them.
+    pub(super) fn clear_assignments(&mut self, error: ClassicGroupError) {
         self.group.is_assigning = false;
         self.each_member(|handle, key| {
             if let Some(member) = handle.group.members.member_mut(key) {
                 // `clear` would keep the buffers alive.
                 (member.assignment, member.next_assignment) = Default::default();
             }
-            if let Some(awaiting) = handle.group.members.set_sync(key, None) {
+            if let Some(awaiting) = handle.group.members.set_awaiting_sync(key, None) {
                 handle.respond_to_sync(awaiting, error);
                 handle.renew_session(key);
             }
@@ -175,24 +179,25 @@ impl ClassicGroupMut<'_> {
             return self.set_phase_timer(self.group.members.rebalance_timeout_ms().max(1));
         }
         let members = &self.group.members;
-        if members.awaiting_join() < members.len() {
+        if members.awaiting_join_count() < members.len() {
             self.each_member(|handle, key| {
-                let is_absent =
-                    |member: &Member| member.instance_id.is_none() && member.join().is_none();
-                if handle.group.members.member(key).is_some_and(is_absent) {
-                    handle.evict(key, "it has not rejoined within the rebalance timeout");
+                let has_not_rejoined = |member: &Member| {
+                    member.instance_id.is_none() && member.awaiting_join().is_none()
+                };
+                if handle.group.members.member(key).is_some_and(has_not_rejoined) {
+                    handle.remove_member(key, "it has not rejoined within the rebalance timeout");
                 }
             });
-            self.replace_absent_leader();
+            self.elect_rejoined_leader();
         }
         self.group.initial_delay = None;
-        if !self.group.members.is_empty() && self.group.members.awaiting_join() == 0 {
-            // Only static members are left, and none has rejoined. Wait for their sessions to end.
+        if !self.group.members.is_empty() && self.group.members.awaiting_join_count() == 0 {
+            // Only static members are left, and none has rejoined. Await their session timeouts.
             let timeout_ms = self.group.members.rebalance_timeout_ms();
             return self.set_phase_timer(timeout_ms.max(1));
         }
         self.group.downgrade = None;
-        // Deviation: Kafka overflows to negative generations, which mean "none" elsewhere.
+        // Deviation: Kafka overflows to negative generations, which mean "no generation".
         self.group.generation = self.group.generation.checked_add(1).unwrap_or(1);
         let (generation, members) = (self.group.generation, self.group.members.len());
         info!(group = self.id, generation, members, "a generation begins");
@@ -211,7 +216,7 @@ impl ClassicGroupMut<'_> {
                 member.is_new = false;
             }
             members.set_sync_pending(key, true);
-            if let Some(awaiting) = members.set_join(key, None) {
+            if let Some(awaiting) = members.set_awaiting_join(key, None) {
                 let response = handle.group.join_response(key, handle.group.is_leader(key));
                 handle.respond_to_join(awaiting, response);
             }
@@ -231,10 +236,10 @@ impl ClassicGroupMut<'_> {
     }
 
     /// If the leader has not rejoined, makes the oldest rejoined member the leader.
-    fn replace_absent_leader(&mut self) {
+    fn elect_rejoined_leader(&mut self) {
         let members = &self.group.members;
         let has_joined =
-            |key: &MemberKey| members.member(*key).is_some_and(|it| it.join().is_some());
+            |key: &MemberKey| members.member(*key).is_some_and(|it| it.awaiting_join().is_some());
         let mut candidates =
             self.group.leader.into_iter().chain(members.iter().map(|(key, ..)| key));
         self.group.leader = candidates.find(has_joined).or(self.group.leader);
@@ -242,14 +247,14 @@ impl ClassicGroupMut<'_> {
 
     /// Removes a member or a pending member id, logs `reason`, and fails the member's awaiting
     /// requests. O(protocols).
-    pub(super) fn evict(&mut self, key: MemberKey, reason: &'static str) {
+    pub(super) fn remove_member(&mut self, key: MemberKey, reason: &'static str) {
         if let Some(slot) = self.group.members.slot(key).filter(|slot| slot.member.is_some()) {
             info!(group = self.id, member = &*slot.id, reason, "removed a member");
         }
-        self.cancel_session(key);
+        self.cancel_session_timer(key);
         let Some(member) = self.group.members.remove(key) else { return };
         let error = ClassicGroupError::UnknownMember;
-        if let Some(awaiting) = member.join() {
+        if let Some(awaiting) = member.awaiting_join() {
             self.respond_to_join(awaiting, JoinAnswer::error(error, None));
         }
         // Deviation: Kafka never responds to the awaiting `SyncGroup`.
@@ -280,7 +285,7 @@ impl ClassicGroupMut<'_> {
             let result = self.find_leaving(member);
             if let Ok(key) = result {
                 has_left = true;
-                self.evict(key, "LeaveGroup");
+                self.remove_member(key, "LeaveGroup");
             }
             member.response(result.map(drop))
         });
@@ -307,18 +312,19 @@ impl ClassicGroupMut<'_> {
 
     /// Handles the session timeout of a member or of a pending member id.
     pub(in crate::group) fn session_timed_out(&mut self, key: MemberKey) {
-        self.cancel_session(key);
+        self.cancel_session_timer(key);
         match self.group.members.member(key) {
             None => {
-                self.evict(key, "its session has timed out");
+                self.remove_member(key, "its session has timed out");
                 // Deviation: in Kafka this also ends the initial rebalance delay.
                 self.try_complete_join_phase();
             }
             // The member awaits a response, which will restart its session.
             Some(member)
-                if !member.is_new && (member.join().is_some() || member.sync.is_some()) => {}
+                if !member.is_new
+                    && (member.awaiting_join().is_some() || member.sync.is_some()) => {}
             Some(_) => {
-                self.evict(key, "its session has timed out");
+                self.remove_member(key, "its session has timed out");
                 self.rebalance_or_complete("the session of a member has timed out");
             }
         }
@@ -333,7 +339,10 @@ impl ClassicGroupMut<'_> {
             ClassicGroupState::CompletingRebalance | ClassicGroupState::Stable => {
                 self.each_member(|handle, key| {
                     if handle.group.members.member(key).is_some_and(Member::is_sync_pending) {
-                        handle.evict(key, "it has not sent SyncGroup within the rebalance timeout");
+                        handle.remove_member(
+                            key,
+                            "it has not sent SyncGroup within the rebalance timeout",
+                        );
                     }
                 });
                 self.rebalance("a member has not sent SyncGroup");

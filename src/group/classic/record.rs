@@ -23,7 +23,7 @@ const MEMBER_BYTES: usize = 192;
 impl ClassicGroupMut<'_> {
     /// Writes the group's record with the members' current assignments.
     pub(in crate::group) fn write_group(&mut self) {
-        self.write(|member| &member.assignment);
+        self.write_group_with(|member| &member.assignment);
     }
 
     /// Starts the session timers after a load, and rebalances a group that exceeds
@@ -42,7 +42,7 @@ impl ClassicGroupMut<'_> {
     }
 
     /// Writes the group's record, with `assignment` selecting each member's assignment. O(bytes).
-    pub(super) fn write(&mut self, assignment: impl Fn(&Member) -> &Bytes) {
+    pub(super) fn write_group_with(&mut self, assignment: impl Fn(&Member) -> &Bytes) {
         let group = &*self.group;
         let protocol = group.protocol.as_deref();
         let mut members = Vec::with_capacity(group.members.len());
@@ -79,7 +79,7 @@ impl ClassicGroupMut<'_> {
     /// Returns whether any member was removed. O(members log members).
     ///
     /// Deviation: in Kafka a group with an oversized record rebalances forever.
-    pub(super) fn shrink_to_batch(&mut self) -> bool {
+    pub(super) fn shrink_to_fit_batch(&mut self) -> bool {
         let max = self.batch_max_bytes;
         let mut members: Vec<_> = self.group.member_sizes().enumerate().collect();
         let sizes = members.iter().map(|&(_, (_, bytes, assignment))| bytes + assignment);
@@ -92,10 +92,10 @@ impl ClassicGroupMut<'_> {
             && let Some((_, (key, bytes, assignment))) = members.pop()
         {
             total -= bytes + assignment;
-            if let Some(awaiting) = self.group.members.set_sync(key, None) {
+            if let Some(awaiting) = self.group.members.set_awaiting_sync(key, None) {
                 self.respond_to_sync(awaiting, GroupLimit::RecordBytes { max }.into());
             }
-            self.evict(key, "the record of the group exceeds a batch");
+            self.remove_member(key, "the record of the group exceeds a batch");
         }
         let assignments = members.iter().map(|&(_, (_, _, assignment))| assignment).sum::<usize>();
         let mean = assignments.div_ceil(members.len().max(1));
@@ -186,7 +186,7 @@ impl ClassicGroup {
         max: usize,
     ) -> Result<(), GroupLimit> {
         let Some(assignment) = self.oversized_assignment_bytes else { return Ok(()) };
-        let is_new = match self.joining_key(join) {
+        let is_new = match self.find_joining_member(join) {
             Some(key) => self.members.member(key).is_none(),
             None => join.member_id.is_empty(),
         };

@@ -58,9 +58,9 @@ impl JoinGroup<'_> {
     }
 }
 
-/// See [`JoinGroup::rebalance_timeout`].
-pub(in crate::group) const fn rebalance_timeout(rebalance_ms: i32, session_ms: i32) -> i32 {
-    if rebalance_ms > 0 { rebalance_ms } else { session_ms }
+/// The rebalance timeout `timeout_ms` if it is positive, else the session timeout.
+pub(in crate::group) const fn rebalance_timeout(timeout_ms: i32, session_timeout_ms: i32) -> i32 {
+    if timeout_ms > 0 { timeout_ms } else { session_timeout_ms }
 }
 
 /// The assignment that the leader computed for one member.
@@ -247,7 +247,7 @@ pub enum ClassicGroupError {
     /// The group is a share group or a streams group.
     #[error("the group is of another type")]
     OtherType,
-    /// The group has no member with this member id or instance id. The client must join anew.
+    /// The group has no member with this member id or instance id. The client must join again.
     #[error("the group has no such member")]
     UnknownMember,
     /// Another member has taken over the instance id.

@@ -31,7 +31,7 @@ impl ClassicGroupMut<'_> {
                 Ok(None)
             }
             ClassicGroupState::CompletingRebalance => {
-                let old = self.group.members.set_sync(key, Some(Awaiting::new(request)));
+                let old = self.group.members.set_awaiting_sync(key, Some(Awaiting::new(request)));
                 // Deviation: Kafka never responds to the superseded request.
                 if let Some(old) = old {
                     self.respond_to_sync(old, ClassicGroupError::Superseded);
@@ -41,7 +41,7 @@ impl ClassicGroupMut<'_> {
                 // flight, but sends the first assignment to the members.
                 if self.group.is_leader(key) {
                     if !self.group.is_assigning {
-                        return Ok(Some(self.assign(sync)));
+                        return Ok(Some(self.write_assignments(sync)));
                     }
                     if old.is_none() {
                         // An upgrade failed the leader's first `SyncGroup`, and was then rolled
@@ -107,7 +107,7 @@ impl ClassicGroupMut<'_> {
     }
 
     /// Writes the leader's assignments. Members that the leader omits get an empty assignment.
-    fn assign(&mut self, sync: &SyncGroup<'_>) -> ClassicEvent {
+    fn write_assignments(&mut self, sync: &SyncGroup<'_>) -> ClassicEvent {
         for assigned in sync.assignments {
             let members = &mut self.group.members;
             let key = members.find(assigned.member_id);
@@ -122,7 +122,7 @@ impl ClassicGroupMut<'_> {
         }
         self.group.recompute_bytes();
         self.group.is_assigning = true;
-        self.write(|member| &member.next_assignment);
+        self.write_group_with(|member| &member.next_assignment);
         ClassicEvent::Assigned { generation: self.group.generation }
     }
 
@@ -139,12 +139,12 @@ impl ClassicGroupMut<'_> {
             return false;
         }
         if let Err(failure) = result {
-            let error = if failure.is_too_large() && self.shrink_to_batch() {
+            let error = if failure.is_too_large() && self.shrink_to_fit_batch() {
                 ClassicGroupError::Rebalancing
             } else {
                 ClassicGroupError::Coordinator { code: failure.code() }
             };
-            self.drop_assignments(error);
+            self.clear_assignments(error);
             self.rebalance("the assignment was not written");
             return false;
         }
@@ -190,11 +190,11 @@ impl ClassicGroupMut<'_> {
         let error = ClassicGroupError::Coordinator { code };
         let awaiting = Some(Awaiting::new(request));
         let failed = Some(Awaiting { request, has_response: true });
-        let response = if member.join() == awaiting {
-            self.group.members.set_join(key, failed);
+        let response = if member.awaiting_join() == awaiting {
+            self.group.members.set_awaiting_join(key, failed);
             ClassicResponse::Join(JoinAnswer::error(error, None))
         } else if member.sync == awaiting {
-            self.group.members.set_sync(key, failed);
+            self.group.members.set_awaiting_sync(key, failed);
             ClassicResponse::Sync(Err(error))
         } else {
             return;

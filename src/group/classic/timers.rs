@@ -24,7 +24,7 @@ impl ClassicGroup {
 impl ClassicGroupMut<'_> {
     /// Sets the session deadline to `ms` from now. O(1) unless the deadline moves earlier, then
     /// O(log timers).
-    pub(super) fn set_session(&mut self, key: MemberKey, ms: i32) {
+    pub(super) fn set_session_timer(&mut self, key: MemberKey, ms: i32) {
         let timer = session_timer(self.identity.key, key);
         let at = self.now.saturating_add(ms.into());
         if let Some(slot) = self.group.members.slot_mut(key) {
@@ -36,7 +36,7 @@ impl ClassicGroupMut<'_> {
     #[inline]
     pub(in crate::group) fn renew_session(&mut self, key: MemberKey) {
         if let Some(slot) = self.group.members.slot(key) {
-            self.set_session(key, slot.session_timeout_ms);
+            self.set_session_timer(key, slot.session_timeout_ms);
         }
     }
 
@@ -52,7 +52,7 @@ impl ClassicGroupMut<'_> {
         });
     }
 
-    pub(super) fn cancel_session(&mut self, key: MemberKey) {
+    pub(super) fn cancel_session_timer(&mut self, key: MemberKey) {
         if let Some(slot) = self.group.members.slot_mut(key) {
             self.runtime.timers().cancel(&mut slot.session);
         }

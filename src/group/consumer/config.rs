@@ -71,11 +71,11 @@ impl ConsumerConfig {
     /// Deviation: votes for assignors that are not configured do not count. In Kafka such a vote,
     /// left from an earlier config, blocks all further target assignments. Kafka also breaks ties
     /// by the iteration order of two hash tables, which may disagree forever.
-    pub(super) fn assignor_of(&self, group: &ConsumerGroup) -> Option<&SharedAssignor> {
-        Some(&self.assignors.get(self.preferred_index(group)?)?.assignor)
+    pub(super) fn preferred_assignor(&self, group: &ConsumerGroup) -> Option<&SharedAssignor> {
+        Some(&self.assignors.get(self.preferred_assignor_index(group)?)?.assignor)
     }
 
-    pub(super) fn preferred_index(&self, group: &ConsumerGroup) -> Option<usize> {
+    pub(super) fn preferred_assignor_index(&self, group: &ConsumerGroup) -> Option<usize> {
         let (mut max_votes, mut preferred) = (0, (!self.assignors.is_empty()).then_some(0));
         for (name, votes) in group.typed.votes.iter() {
             let index = self.assignors.iter().position(|known| known.name == *name);

@@ -121,7 +121,7 @@ impl ConsumerGroup {
         config: &ConsumerConfig,
         image: &dyn MetadataImage,
     ) -> ConsumerGroupDescription {
-        let assignor = config.assignor_of(self);
+        let assignor = config.preferred_assignor(self);
         let members = self.members();
         ConsumerGroupDescription {
             state: Consumer::state(self),

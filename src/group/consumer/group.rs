@@ -32,7 +32,7 @@ use crate::group_record::TextTooLong;
 use crate::time::Timestamp;
 use crate::topic::{TopicIdPartition, TopicName};
 
-/// The most topic changes that are applied to `Subscriptions` incrementally.
+/// The maximum number of topic changes that are applied to `Subscriptions` incrementally.
 const CHANGED_TOPICS_MAX: usize = 1024;
 
 /// A consumer group (KIP-848).
@@ -77,7 +77,7 @@ pub(in crate::group) struct MemberMetadata {
     pub(in crate::group) assignor: Option<Box<str>>,
 }
 
-/// What a member of the classic protocol has sent in its last `JoinGroup`.
+/// The fields of the last `JoinGroup` of a member that uses the classic protocol.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::group) struct ClassicMetadata {
     pub(in crate::group) session_timeout_ms: i32,
@@ -175,7 +175,7 @@ pub(in crate::group) struct Consumer {
     resolutions: Counts<(i64, Timestamp)>,
     /// The heap size of `topics` and of `regex_entries`.
     bytes: usize,
-    /// How many partitions are in the members' targets, and how many they own.
+    /// The partition counts of all target assignments, and of all current assignments.
     target_partitions: usize,
     owned_partitions: usize,
     /// The peak of those two counts since both were last 0. Memory is accounted for the peak, so
@@ -185,9 +185,12 @@ pub(in crate::group) struct Consumer {
 
 impl HeapSize for Consumer {
     fn heap_size(&self) -> usize {
-        const ROOTS: usize =
+        const ROOT_BYTES: usize =
             heap::tree::<(TopicName, u32)>(0) + heap::tree::<(Box<str>, RegexEntry)>(0);
-        ROOTS + self.bytes + self.protocols.table_bytes() + self.peak_partitions * PARTITION_BYTES
+        ROOT_BYTES
+            + self.bytes
+            + self.protocols.table_bytes()
+            + self.peak_partitions * PARTITION_BYTES
     }
 }
 
@@ -212,17 +215,17 @@ impl GroupType for Consumer {
         match record {
             ConsumerRecord::Epoch(value) => {
                 let had_epoch = mem::replace(&mut group.typed.has_epoch, value.is_some());
-                let former = had_epoch.then(|| (group.epoch(), group.metadata.metadata_hash()));
+                let previous = had_epoch.then(|| (group.epoch(), group.metadata.metadata_hash()));
                 let (epoch, hash) = value.unwrap_or((FIRST_EPOCH, MetadataHash::NONE));
                 group.metadata.load(epoch, hash);
-                ConsumerRecord::Epoch(former)
+                ConsumerRecord::Epoch(previous)
             }
             ConsumerRecord::PartitionMetadata(is_present) => ConsumerRecord::PartitionMetadata(
                 mem::replace(&mut group.typed.has_legacy_record, is_present),
             ),
             ConsumerRecord::Regex(regex, resolution) => {
-                let former = group.typed.resolve(&regex, resolution);
-                ConsumerRecord::Regex(regex, former)
+                let previous = group.typed.set_resolution(&regex, resolution);
+                ConsumerRecord::Regex(regex, previous)
             }
         }
     }
@@ -255,7 +258,7 @@ impl GroupType for Consumer {
             && group.typed.resolutions.max().is_none()
     }
 
-    fn needless_join_timers(group: &ConsumerGroup) -> Vec<MemberKey> {
+    fn stale_join_timers(group: &ConsumerGroup) -> Vec<MemberKey> {
         if group.classic_members() == 0 {
             return Vec::new();
         }
@@ -296,16 +299,16 @@ impl GroupType for Consumer {
     }
 
     fn metadata_changed(&mut self, member: &ConsumerMember, before: &MemberMetadata) {
-        let now = member.metadata();
-        if before.assignor != now.assignor {
+        let new = member.metadata();
+        if before.assignor != new.assignor {
             if let Some(assignor) = &before.assignor {
                 self.votes.remove(assignor);
             }
-            if let Some(assignor) = &now.assignor {
+            if let Some(assignor) = &new.assignor {
                 self.votes.add(assignor.clone());
             }
         }
-        if let Some(classic) = &now.classic {
+        if let Some(classic) = &new.classic {
             self.classic_members += 1;
             self.protocols.add(&classic.protocols);
         }
@@ -313,16 +316,16 @@ impl GroupType for Consumer {
             self.classic_members -= 1;
             self.protocols.remove(&classic.protocols);
         }
-        if before.regex() != now.regex() {
+        if before.regex() != new.regex() {
             if let Some(regex) = before.regex() {
                 self.change_regex_entry(regex, |entry| entry.subscribers -= 1);
             }
-            if let Some(regex) = now.regex() {
+            if let Some(regex) = new.regex() {
                 self.change_regex_entry(regex, |entry| entry.subscribers += 1);
             }
         }
-        if !before.topics.is_shared_with(&now.topics) {
-            self.replace_topics(&before.topics, &now.topics);
+        if !before.topics.is_shared_with(&new.topics) {
+            self.replace_topics(&before.topics, &new.topics);
         }
     }
 
@@ -333,13 +336,13 @@ impl GroupType for Consumer {
     }
 
     fn assignment_changed(&mut self, member: &ConsumerMember, before: &CurrentAssignment) {
-        let now = member.assignment();
-        let is_same = before.assigned.is_shared_with(&now.assigned)
-            && before.pending.is_shared_with(&now.pending);
+        let new = member.assignment();
+        let is_same = before.assigned.is_shared_with(&new.assigned)
+            && before.pending.is_shared_with(&new.pending);
         if is_same {
             return;
         }
-        for owned in now.owned() {
+        for owned in new.owned() {
             *self.owners.entry(owned.partition).or_default() += 1;
         }
         for owned in before.owned() {
@@ -348,7 +351,7 @@ impl GroupType for Consumer {
                 _ => _ = self.owners.remove(&owned.partition),
             }
         }
-        self.owned_partitions += now.assigned.len() + now.pending.len();
+        self.owned_partitions += new.assigned.len() + new.pending.len();
         self.owned_partitions -= before.assigned.len() + before.pending.len();
         self.update_peak();
     }
@@ -365,22 +368,26 @@ impl Consumer {
     }
 
     /// Replaces the resolution of a regex, and returns the previous one.
-    fn resolve(&mut self, regex: &str, resolution: Option<ResolvedRegex>) -> Option<ResolvedRegex> {
-        let added = resolution.as_ref().map(|now| now.topics.clone()).unwrap_or_default();
-        if let Some(now) = &resolution {
-            self.bytes += now.heap_size();
-            self.resolutions.add((now.version, now.time));
+    fn set_resolution(
+        &mut self,
+        regex: &str,
+        resolution: Option<ResolvedRegex>,
+    ) -> Option<ResolvedRegex> {
+        let added = resolution.as_ref().map(|new| new.topics.clone()).unwrap_or_default();
+        if let Some(new) = &resolution {
+            self.bytes += new.heap_size();
+            self.resolutions.add((new.version, new.time));
         }
-        let mut former = None;
+        let mut previous = None;
         self.change_regex_entry(regex, |entry| {
-            former = mem::replace(&mut entry.resolution, resolution);
+            previous = mem::replace(&mut entry.resolution, resolution);
         });
-        if let Some(former) = &former {
-            self.bytes -= former.heap_size();
-            self.resolutions.remove(&(former.version, former.time));
+        if let Some(previous) = &previous {
+            self.bytes -= previous.heap_size();
+            self.resolutions.remove(&(previous.version, previous.time));
         }
-        self.replace_topics(former.as_ref().map_or(&[], |former| &former.topics), &added);
-        former
+        self.replace_topics(previous.as_ref().map_or(&[], |previous| &previous.topics), &added);
+        previous
     }
 
     fn change_regex_entry(&mut self, regex: &str, change: impl FnOnce(&mut RegexEntry)) {
@@ -400,13 +407,13 @@ impl Consumer {
         }
     }
 
-    /// Updates the topic counts for a member or regex whose topics change from `before` to `now`.
-    fn replace_topics(&mut self, before: &[TopicName], now: &[TopicName]) {
+    /// Updates the topic counts for a member or regex whose topics change from `before` to `new`.
+    fn replace_topics(&mut self, before: &[TopicName], new: &[TopicName]) {
         let mut mark_changed = |topic: &TopicName| match &mut self.changed_topics {
             Some(changed) if changed.len() < CHANGED_TOPICS_MAX => changed.push(topic.clone()),
             changed => *changed = None,
         };
-        for topic in now.iter().filter(|&topic| self.topics.add(topic.clone())) {
+        for topic in new.iter().filter(|&topic| self.topics.add(topic.clone())) {
             self.bytes += topic_bytes(topic);
             mark_changed(topic);
         }
@@ -430,7 +437,7 @@ impl ConsumerGroup {
 
     /// Whether the group has a member of the consumer protocol that has not left temporarily. O(1).
     pub(in crate::group) const fn has_consumer_member(&self) -> bool {
-        self.classic_members() + self.temporarily_left < self.len()
+        self.classic_members() + self.temporarily_left_count < self.len()
     }
 
     /// Whether no member owns this partition. O(1).

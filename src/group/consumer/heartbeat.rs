@@ -31,7 +31,7 @@ use crate::request_id::RequestId;
 use crate::sort::sort_by_key;
 use crate::topic::{TopicId, TopicIdPartition, TopicName};
 
-/// What a request has changed in its member.
+/// The changes that a request has made to its member.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::group) struct MemberUpdate {
     pub(in crate::group) member: MemberKey,
@@ -40,9 +40,9 @@ pub(in crate::group) struct MemberUpdate {
     /// The member's subscribed topic names or regex have changed.
     pub(in crate::group) has_new_subscription: bool,
     /// The reason for a new group epoch, if there is one.
-    pub(in crate::group) bump: Option<&'static str>,
-    /// The member replaces a static member that had no target record, so its empty target counts as
-    /// missing.
+    pub(in crate::group) bump_reason: Option<&'static str>,
+    /// The member replaces a static member that had no target assignment record, so that record is
+    /// written even if the target assignment stays empty.
     lacks_target: bool,
 }
 
@@ -75,7 +75,9 @@ impl ConsumerGroupMut<'_> {
                 Some(before) => before.updated(heartbeat),
                 None => MemberMetadata::blank().updated(heartbeat),
             })?;
-        self.bump_epoch_if_due(update.bump.or_else(|| is_upgrade_unfinished.then_some("upgrade")))?;
+        self.bump_epoch_if_due(
+            update.bump_reason.or_else(|| is_upgrade_unfinished.then_some("upgrade")),
+        )?;
         self.assign(Some(&update))?;
         let has_new_assignment =
             self.reconcile_member(update.member, update.has_new_subscription, heartbeat.owned)?;
@@ -101,17 +103,17 @@ impl ConsumerGroupMut<'_> {
         compiles: bool,
         updated: impl FnOnce(Option<&MemberMetadata>) -> Option<MemberMetadata>,
     ) -> Result<MemberUpdate, ConsumerGroupError> {
-        let (key, lacks_target, mut bump) = match requester {
+        let (key, lacks_target, mut bump_reason) = match requester {
             Requester::Member(key) => (Some(key), false, None),
             Requester::New => (None, false, None),
-            Requester::Replaces(former) => {
-                let member = self.group.member(former).ok_or(ConsumerGroupError::NoMember)?;
+            Requester::Replaces(previous) => {
+                let member = self.group.member(previous).ok_or(ConsumerGroupError::NoMember)?;
                 let lacks_target = member.target_record().is_none();
-                let has_displaced = self.replace_member(former, member_id, |group, other| {
+                let has_displaced = self.replace_member(previous, member_id, |group, other| {
                     group.delete_unused_regexes(other.regex());
                 })?;
-                let bump = has_displaced.then_some("member replaced");
-                (self.group.find(member_id), lacks_target, bump)
+                let bump_reason = has_displaced.then_some("member replaced");
+                (self.group.find(member_id), lacks_target, bump_reason)
             }
         };
         let mut regexes = self.group.regex_state();
@@ -128,18 +130,19 @@ impl ConsumerGroupMut<'_> {
             let regex_change = (before.regex != metadata.regex)
                 .then(|| [before, &metadata].map(|it| it.regex().map(Box::<str>::from)));
             has_new_subscription = has_new_topics || regex_change.is_some();
-            let assignor = self.context.config.preferred_index(self.group);
+            let assignor = self.context.config.preferred_assignor_index(self.group);
             self.write(Change::Metadata(member_id, Some(Box::new(metadata))));
-            if assignor != self.context.config.preferred_index(self.group) {
-                bump = Some("assignor changed");
+            if assignor != self.context.config.preferred_assignor_index(self.group) {
+                bump_reason = Some("assignor changed");
             }
             let mut has_new_matches = false;
-            if let Some([former, regex]) = regex_change {
+            if let Some([previous, regex]) = regex_change {
                 (regexes.has_new, has_new_matches) =
-                    self.change_regex(former.as_deref(), regex.as_deref(), compiles)?;
+                    self.change_regex(previous.as_deref(), regex.as_deref(), compiles)?;
             }
             if has_new_topics || has_new_matches {
-                bump = Some(if key.is_some() { "subscription changed" } else { "member joined" });
+                bump_reason =
+                    Some(if key.is_some() { "subscription changed" } else { "member joined" });
             }
             self.sync_subscription();
         }
@@ -149,9 +152,15 @@ impl ConsumerGroupMut<'_> {
             && self.resolve_if_due(request, regexes)
             && self.group.has_stale_target(self.image, true)
         {
-            bump = bump.or(Some("regex cannot be resolved"));
+            bump_reason = bump_reason.or(Some("regex cannot be resolved"));
         }
-        Ok(MemberUpdate { member, is_new: key.is_none(), has_new_subscription, bump, lacks_target })
+        Ok(MemberUpdate {
+            member,
+            is_new: key.is_none(),
+            has_new_subscription,
+            bump_reason,
+            lacks_target,
+        })
     }
 
     /// Bumps the group epoch if `reason` is set, or if a metadata refresh is due and finds a
@@ -191,7 +200,7 @@ impl ConsumerGroupMut<'_> {
         Ok(true)
     }
 
-    /// Moves a member one step towards its target. Returns whether its assigned partitions changed.
+    /// Advances a member towards its target. Returns whether its assigned partitions changed.
     pub(in crate::group) fn reconcile_member(
         &mut self,
         key: MemberKey,
@@ -236,22 +245,22 @@ impl ConsumerGroupMut<'_> {
     ) -> Vec<&'m [MemberKey]> {
         let record = |bytes| RecordsSize::record(32 + self.id.len() + bytes);
         let epochs = record(0).plus(record(0));
-        let (mut parts, mut rest, mut taken, mut size) = (Vec::new(), members, 0, epochs);
+        let (mut chunks, mut rest, mut chunk_len, mut size) = (Vec::new(), members, 0, epochs);
         for &key in members {
             let tombstones = self.group.member(key).map_or_else(RecordsSize::default, |member| {
                 let tombstone = record(member.id().len());
                 let regex = member.metadata().regex().map(|regex| record(regex.len()));
                 tombstone.plus(tombstone).plus(tombstone).plus(regex.unwrap_or_default())
             });
-            if taken > 0 && !self.journal.fits_batch(size.plus(tombstones)) {
-                let (part, later) = rest.split_at(taken);
-                parts.push(part);
-                (rest, taken, size) = (later, 0, epochs);
+            if chunk_len > 0 && !self.journal.fits_batch(size.plus(tombstones)) {
+                let (chunk, later) = rest.split_at(chunk_len);
+                chunks.push(chunk);
+                (rest, chunk_len, size) = (later, 0, epochs);
             }
-            (taken, size) = (taken + 1, size.plus(tombstones));
+            (chunk_len, size) = (chunk_len + 1, size.plus(tombstones));
         }
-        parts.push(rest);
-        parts
+        chunks.push(rest);
+        chunks
     }
 
     /// Removes members, and bumps the group epoch even if they subscribed to nothing.
@@ -288,7 +297,8 @@ impl ConsumerGroupMut<'_> {
             return Ok(());
         }
         let without_target = update.filter(|it| it.lacks_target).map(|it| it.member);
-        let assignor = self.context.config.assignor_of(group).ok_or(ConsumerGroupError::Failed)?;
+        let assignor =
+            self.context.config.preferred_assignor(group).ok_or(ConsumerGroupError::Failed)?;
         let input = AssignorInput::new(group, self.image);
         let partitions = input.topics.iter().filter_map(|topic| topic.partitions);
         let partitions = partitions.fold(0_usize, |sum, count| sum.saturating_add(count as usize));
@@ -314,10 +324,10 @@ impl ConsumerGroupMut<'_> {
                 let with_id = |&(topic, partition): &(u32, i32)| {
                     Some(TopicIdPartition::new(input.topics.get(topic as usize)?.id, partition))
                 };
-                let now = || assignment.of_member(index).iter().filter_map(with_id);
+                let new_target = || assignment.of_member(index).iter().filter_map(with_id);
                 let is_same = { member.target_record().filter(|_| without_target != Some(key)) }
-                    .is_some_and(|before| before.iter().copied().eq(now()));
-                (!is_same).then(|| (member.id().into(), now().collect()))
+                    .is_some_and(|before| before.iter().copied().eq(new_target()));
+                (!is_same).then(|| (member.id().into(), new_target().collect()))
             })
             .collect();
         self.write_targets(changed);
@@ -327,16 +337,20 @@ impl ConsumerGroupMut<'_> {
 
 impl ConsumerGroup {
     /// Whether a member's target has a topic that its resolved regex does not match, while no new
-    /// target assignment is due. With `has_failed`, an unresolved regex counts as matching nothing.
+    /// target assignment is due. With `resolution_failed`, an unresolved regex matches nothing.
     /// O(members and partitions) in a group with regexes, else O(1).
     ///
     /// Deviation: Kafka bumps the epoch neither for a new regex nor for an empty resolution, so the
     /// partitions of a member whose new regex matches nothing have no consumer (KAFKA-21582).
-    pub(super) fn has_stale_target(&self, image: &dyn MetadataImage, has_failed: bool) -> bool {
+    pub(super) fn has_stale_target(
+        &self,
+        image: &dyn MetadataImage,
+        resolution_failed: bool,
+    ) -> bool {
         let is_stale = |member: &ConsumerMember| {
             let topics = member.target().chunk_by(|one, next| one.topic_id == next.topic_id);
             let mut topics = topics.filter_map(|topic| image.topic_by_id(topic.first()?.topic_id));
-            (has_failed || self.regex_topics(member.metadata()).is_some())
+            (resolution_failed || self.regex_topics(member.metadata()).is_some())
                 && topics.any(|topic| !self.member_subscribes_to(member.metadata(), topic.name()))
         };
         self.typed.subscribed_regexes > 0
@@ -512,8 +526,8 @@ impl<'g> AssignorInput<'g> {
         indexes
     }
 
-    /// The temporary memory for the matches of regexes, which are repeated for each distinct list
-    /// of topic names that members subscribe to in addition.
+    /// The temporary memory for the topics that regexes match. These topics are repeated for each
+    /// distinct list of topic names that members subscribe to in addition to a regex.
     fn regex_list_bytes(&self) -> usize {
         let with_names = self.subscriptions.iter().filter(|it| !it.topics.is_empty());
         let matches = with_names.filter_map(|it| self.group.regex_topics(it));
@@ -524,7 +538,7 @@ impl<'g> AssignorInput<'g> {
         let members = || self.group.members().map(|(_, member)| member);
         let indexes: Vec<i32> =
             members().flat_map(ConsumerMember::target).map(|it| it.partition).collect();
-        let (mut rest, mut owned, mut parts) = (&*indexes, Vec::new(), Vec::new());
+        let (mut rest, mut owned, mut ranges) = (&*indexes, Vec::new(), Vec::new());
         let lists: Vec<_> = self.subscriptions.iter().map(|it| self.topic_indexes(it)).collect();
         let subscriptions = match *self.subscriptions {
             [] => Subscriptions::Same,
@@ -537,9 +551,9 @@ impl<'g> AssignorInput<'g> {
                 let index = topic.first().and_then(|first| self.topic_index(first.topic_id));
                 owned.extend(index.zip(rest.split_off(..topic.len())));
             }
-            parts.push((list, start..owned.len()));
+            ranges.push((list, start..owned.len()));
         }
-        let members = members().zip(parts).map(|(member, (list, range))| MemberSpec {
+        let members = members().zip(ranges).map(|(member, (list, range))| MemberSpec {
             id: member.id(),
             instance_id: member.metadata().instance_id.as_deref(),
             topics: lists.get(list).map(Vec::as_slice).unwrap_or_default(),

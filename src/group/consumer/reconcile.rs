@@ -35,7 +35,7 @@ pub struct MemberTarget<'a> {
 /// a member waits only for the owners of its target partitions.
 ///
 /// `subscribes_to` returns whether a topic exists and the member subscribes to it; it is called
-/// once for each run of partitions of a topic. `is_free` returns whether no member owns a
+/// once for consecutive partitions of a topic. `is_free` returns whether no member owns a
 /// partition. O(partitions of the member); allocates only the new assignment.
 ///
 /// ```
@@ -101,7 +101,8 @@ fn advance(
     subscribes_to: impl Fn(TopicId) -> bool,
     is_free: impl Fn(TopicIdPartition) -> bool,
 ) -> CurrentAssignment {
-    let is_free = |partition| is_free(partition) || find(&member.pending, partition).is_some();
+    let is_free =
+        |partition| is_free(partition) || find_owned(&member.pending, partition).is_some();
     let partitions_with = |kinds: &'static [Transition]| {
         let all = transitions(member, target, &subscribes_to, &is_free);
         all.filter_map(|(owned, transition)| kinds.contains(&transition).then_some(owned))
@@ -282,17 +283,20 @@ impl AssignmentRecord for CurrentAssignment {
 pub type OwnedReport<'a> = &'a [(TopicId, &'a [i32])];
 
 /// Finds a partition in a sorted list.
-pub(super) fn find(owned: &[OwnedPartition], key: TopicIdPartition) -> Option<&OwnedPartition> {
+pub(super) fn find_owned(
+    owned: &[OwnedPartition],
+    key: TopicIdPartition,
+) -> Option<&OwnedPartition> {
     let index = owned.binary_search_by(|owned| owned.partition.cmp(&key));
     owned.get(index.ok()?)
 }
 
 /// Whether the client may still own a partition of `owned`: `report` lists one, or is null.
 pub(super) fn may_still_own(report: Option<OwnedReport<'_>>, owned: &[OwnedPartition]) -> bool {
-    let holds = |&(topic, partitions): &(TopicId, &[i32])| {
-        partitions.iter().any(|&it| find(owned, TopicIdPartition::new(topic, it)).is_some())
+    let reports_owned = |&(topic, partitions): &(TopicId, &[i32])| {
+        partitions.iter().any(|&it| find_owned(owned, TopicIdPartition::new(topic, it)).is_some())
     };
-    report.is_none_or(|report| report.iter().any(holds))
+    report.is_none_or(|report| report.iter().any(reports_owned))
 }
 
 /// Whether a member may commit an offset for `partition` with the member epoch `epoch`.
@@ -322,6 +326,6 @@ pub(in crate::group) fn assignment_epoch(
     member: &CurrentAssignment,
     partition: TopicIdPartition,
 ) -> Option<i32> {
-    let assigned = find(&member.assigned, partition);
-    assigned.or_else(|| find(&member.pending, partition)).map(|owned| owned.epoch)
+    let assigned = find_owned(&member.assigned, partition);
+    assigned.or_else(|| find_owned(&member.pending, partition)).map(|owned| owned.epoch)
 }

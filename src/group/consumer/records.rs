@@ -61,7 +61,7 @@ impl<'a> Change<'a, Consumer> {
             }
             GroupRecord::ConsumerGroupMemberMetadata { member_id, value, .. } => {
                 let member_id = id(member_id)?;
-                let metadata = value.as_ref().map(MemberMetadata::read).map(Box::new);
+                let metadata = value.as_ref().map(MemberMetadata::from_value).map(Box::new);
                 // The regex becomes the key of another record.
                 let regex = metadata.as_deref().and_then(MemberMetadata::regex);
                 if regex.is_some_and(|regex| regex.len() > SHORT_STRING_MAX) {
@@ -71,7 +71,7 @@ impl<'a> Change<'a, Consumer> {
             }
             GroupRecord::ConsumerGroupTargetAssignmentMember { member_id, value, .. } => {
                 let target = |value: &ConsumerGroupTargetAssignmentMemberValue<'_>| {
-                    let owned = decode(&value.partitions, 0);
+                    let owned = decode_partitions(&value.partitions, 0);
                     owned.iter().map(|owned| owned.partition).collect()
                 };
                 Self::Target(id(member_id)?, value.as_ref().map(target))
@@ -83,8 +83,8 @@ impl<'a> Change<'a, Consumer> {
                         state: MemberState::from_number(value.state),
                         epoch: value.epoch,
                         former_epoch: value.former_epoch,
-                        assigned: decode(&value.assigned, fallback),
-                        pending: decode(&value.revoking, fallback),
+                        assigned: decode_partitions(&value.assigned, fallback),
+                        pending: decode_partitions(&value.revoking, fallback),
                     }
                 };
                 Self::Assignment(id(member_id)?, value.as_ref().map(assignment))
@@ -135,7 +135,7 @@ impl<'a> Change<'a, Consumer> {
                 protocols = { classic.flat_map(|it| &it.protocols) }
                     .map(|it| ClassicProtocol { name: (&*it.name).into(), metadata: &it.metadata })
                     .collect();
-                let value = metadata.as_ref().map(|it| it.value(&names, &protocols));
+                let value = metadata.as_ref().map(|it| it.to_value(&names, &protocols));
                 GroupRecord::ConsumerGroupMemberMetadata { group_id, member_id: id.into(), value }
             }
             Self::Target(id, ref target) => {
@@ -148,11 +148,13 @@ impl<'a> Change<'a, Consumer> {
                 GroupRecord::ConsumerGroupTargetAssignmentMember { group_id, member_id, value }
             }
             Self::Assignment(id, ref member) => {
-                let of = |list: &[OwnedPartition]| {
+                let layout = |list: &[OwnedPartition]| {
                     PartitionColumns::new(list.iter().map(|it| (it.partition, Some(it.epoch))))
                 };
                 let (member_id, member) = (id.into(), member.as_ref());
-                owned = member.map(|it| [of(&it.assigned), of(&it.pending)]).unwrap_or_default();
+                owned = member
+                    .map(|it| [layout(&it.assigned), layout(&it.pending)])
+                    .unwrap_or_default();
                 lists = owned.each_ref().map(PartitionColumns::by_topic);
                 let [assigned, revoking] = lists.each_ref().map(|list| (&**list).into());
                 let value = member.map(|member| ConsumerGroupCurrentMemberAssignmentValue {
@@ -190,7 +192,7 @@ impl ConsumerGroup {
 }
 
 impl MemberMetadata {
-    fn read(value: &ConsumerGroupMemberMetadataValue<'_>) -> Self {
+    fn from_value(value: &ConsumerGroupMemberMetadataValue<'_>) -> Self {
         let string = |string: Text<'_>| Box::from(&*string.to_str_lossy());
         let classic = |classic: &ClassicMemberMetadata<'_>| {
             let protocols = { classic.protocols.iter() }
@@ -211,7 +213,7 @@ impl MemberMetadata {
         }
     }
 
-    fn value<'a>(
+    fn to_value<'a>(
         &'a self,
         topics: &'a [Text<'a>],
         protocols: &'a [ClassicProtocol<'a>],
@@ -249,7 +251,10 @@ pub(in crate::group) fn sorted_topics(
 
 /// Decodes a record's partitions, and sorts them. `fallback` is their assignment epoch if the
 /// record has none.
-fn decode(topics: &List<'_, AssignedPartitions<'_>>, fallback: i32) -> SharedList<OwnedPartition> {
+fn decode_partitions(
+    topics: &List<'_, AssignedPartitions<'_>>,
+    fallback: i32,
+) -> SharedList<OwnedPartition> {
     let mut owned: Vec<OwnedPartition> = Vec::new();
     for topic in topics {
         let has_epochs = topic.epochs.len() == topic.partitions.len();

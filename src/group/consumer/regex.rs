@@ -50,12 +50,12 @@ impl ConsumerGroupMut<'_> {
     /// `Expression`, if the regex is new and does not compile.
     pub(super) fn change_regex(
         &mut self,
-        former: Option<&str>,
+        previous: Option<&str>,
         regex: Option<&str>,
         compiles: bool,
     ) -> Result<(bool, bool), ConsumerGroupError> {
-        self.delete_unused_regexes(former);
-        let Some(regex) = regex else { return Ok((false, former.is_some())) };
+        self.delete_unused_regexes(previous);
+        let Some(regex) = regex else { return Ok((false, previous.is_some())) };
         match self.group.regex_entry(regex).filter(|regex| regex.subscribers > 1) {
             Some(shared) => Ok((false, shared.resolution.is_some())),
             None if compiles => Ok((true, false)),
@@ -110,10 +110,10 @@ impl ConsumerGroupMut<'_> {
         crate::sort::sort_by_key(&mut found, |&(regex, _)| regex);
         let (fitting, oversized): (Vec<_>, Vec<_>) =
             found.into_iter().partition(|&it| self.journal.fits_batch(self.records_size(&[it])));
-        self.write_topics(&ResolvedExpressions { topics: &fitting, ..*resolved })?;
+        self.write_regexes(&ResolvedExpressions { topics: &fitting, ..*resolved })?;
         if !oversized.is_empty() {
             self.journal.split_point();
-            self.write_topics(&ResolvedExpressions { topics: &oversized, ..*resolved })?;
+            self.write_regexes(&ResolvedExpressions { topics: &oversized, ..*resolved })?;
         }
         Ok(())
     }
@@ -127,7 +127,7 @@ impl ConsumerGroupMut<'_> {
         sizes.fold(record(0), RecordsSize::plus)
     }
 
-    fn write_topics(
+    fn write_regexes(
         &mut self,
         resolved: &ResolvedExpressions<'_>,
     ) -> Result<(), ConsumerGroupError> {
@@ -141,7 +141,7 @@ impl ConsumerGroupMut<'_> {
             let is_changed = before.map_or(!topics.is_empty(), |before| *before != topics);
             let (version, time) = (resolved.image_offset, resolved.started);
             let resolution = ResolvedRegex { topics, version, time };
-            if self.admit_resolution(regex, &resolution) {
+            if self.check_resolution_quota(regex, &resolution) {
                 resolutions.push((regex, resolution, is_changed));
             }
         }
@@ -153,7 +153,7 @@ impl ConsumerGroupMut<'_> {
         let mut has_new_topics = false;
         for (regex, resolution, is_changed) in resolutions {
             // Check again: the previous resolutions may have used up the quota.
-            if self.admit_resolution(regex, &resolution) {
+            if self.check_resolution_quota(regex, &resolution) {
                 has_new_topics |= is_changed;
                 self.write(Change::Group(ConsumerRecord::Regex(regex.into(), Some(resolution))));
                 self.journal.split_point();
@@ -173,7 +173,7 @@ impl ConsumerGroupMut<'_> {
 
     /// Whether a resolution fits into the memory limit. If not, the regex keeps its current topics,
     /// and the group backs off.
-    fn admit_resolution(&mut self, regex: &str, resolution: &ResolvedRegex) -> bool {
+    fn check_resolution_quota(&mut self, regex: &str, resolution: &ResolvedRegex) -> bool {
         let quota_check = self.quota().check(self.group.resolution_growth(regex, resolution));
         if let Err(limit) = quota_check {
             warn!(group = self.id, regex, %limit, "a regular expression was not resolved");

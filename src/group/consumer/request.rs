@@ -3,7 +3,7 @@
 use alloc::boxed::Box;
 use thiserror::Error;
 
-use super::reconcile::{CurrentAssignment, OwnedPartition, OwnedReport, find};
+use super::reconcile::{CurrentAssignment, OwnedPartition, OwnedReport, find_owned};
 use crate::codec::SHORT_STRING_MAX;
 use crate::error_code::ErrorCode;
 use crate::group::modern::{JOIN_EPOCH, LEAVE_EPOCH, ModernError, STATIC_LEAVE_EPOCH, is_blank};
@@ -31,7 +31,7 @@ pub struct ConsumerHeartbeat<'a> {
     pub rebalance_timeout_ms: i32,
     /// The subscribed topic names, in any order.
     pub topics: Option<&'a [&'a str]>,
-    /// The subscribed topic regex. An empty one removes the regex subscription.
+    /// The subscribed topic regex. An empty regex removes the regex subscription.
     pub expression: Option<TopicExpression<'a>>,
     /// The server-side assignor that the member prefers: the request's `ServerAssignor`.
     pub assignor: Option<&'a str>,
@@ -238,7 +238,8 @@ impl ConsumerHeartbeat<'_> {
         CurrentAssignment { assigned, .. }: &CurrentAssignment,
     ) -> bool {
         let has_all = |&(topic, partitions): &(_, &[i32])| {
-            let is_assigned = |&it| find(assigned, TopicIdPartition::new(topic, it)).is_some();
+            let is_assigned =
+                |&it| find_owned(assigned, TopicIdPartition::new(topic, it)).is_some();
             let index = assigned.partition_point(|owned| owned.partition.topic_id < topic);
             assigned.get(index).is_some_and(|owned| owned.partition.topic_id == topic)
                 && partitions.iter().all(is_assigned)

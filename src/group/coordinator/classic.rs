@@ -4,7 +4,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use tracing::debug;
 
-use super::modern::ServedType;
+use super::modern::SupportedType;
 use super::output::{GroupOutput, GroupResponse};
 use super::rollback::{CommittedGroup, Undo};
 use super::table::{Group, GroupTable, Kind};
@@ -289,10 +289,10 @@ impl GroupCoordinator {
     ) -> Option<ClassicGroupMut<'_>> {
         let GroupIdentity { key, serial } = identity;
         let live = get_mut(&mut self.groups, key).filter(|group| group.serial == serial);
-        // Changes are rolled back newest first, so `rolled_back` is sorted by descending serial.
+        // Rollbacks go newest first, so `rolled_back_groups` is sorted by descending serial.
         let group = live.or_else(|| {
-            let index = self.rolled_back.binary_search_by(|group| serial.cmp(&group.serial));
-            self.rolled_back.get_mut(index.ok()?)
+            let index = self.rolled_back_groups.binary_search_by(|group| serial.cmp(&group.serial));
+            self.rolled_back_groups.get_mut(index.ok()?)
         });
         let Some(Group { id, kind: Kind::Classic(group), .. }) = group else { return None };
         Some(ClassicGroupMut {
@@ -302,7 +302,7 @@ impl GroupCoordinator {
             config: &self.config.classic,
             batch_max_bytes: self.config.offsets.batch_max_bytes,
             runtime: &mut self.runtime,
-            emptied: &mut self.emptied,
+            emptied_groups: &mut self.emptied_groups,
             now: env.now,
             time: env.time,
         })
@@ -322,7 +322,7 @@ impl GroupCoordinator {
     }
 
     /// Completes a deferred event of a classic group. Does nothing if the group was migrated or
-    /// replaced: its awaiting requests have had their responses by then.
+    /// replaced, since that has already failed its awaiting requests.
     pub(super) fn complete_classic(
         &mut self,
         group: GroupIdentity,
@@ -419,7 +419,7 @@ impl GroupCoordinator {
         leave: &LeaveGroup<'_>,
         env: &GroupEnv<'_>,
     ) -> Result<Vec<LeaveAnswer>, ClassicGroupError> {
-        let group = self.groups.get(key).and_then(|group| Consumer::of(&group.kind));
+        let group = self.groups.get(key).and_then(|group| Consumer::downcast(&group.kind));
         let (keys, responses) = group.ok_or(ClassicGroupError::UnknownMember)?.find_leaving(leave);
         if !keys.is_empty() && self.remove_consumers(key, &keys, Removal::LeaveGroup, env).is_err()
         {
@@ -441,7 +441,9 @@ impl GroupCoordinator {
             (Some((key, mut handle)), Ok(())) => handle.classic_response_sent(key, timeouts),
             // Deviation: the join may still commit, so start the session timer. Kafka does not.
             (Some((key, mut handle)), Err(WriteFailure::TimedOut)) => handle.sync_timers(key),
-            (None, Ok(())) => self.cancel_timer_in_undo(group, &member_id, timeouts.ended()),
+            (None, Ok(())) => {
+                self.cancel_timer_in_undo(group, &member_id, timeouts.cancelled_timeout());
+            }
             _ => {}
         }
         self.respond(request, GroupResponse::from(response).with_write_result(result));
@@ -529,7 +531,7 @@ impl GroupCoordinator {
             response.skip_assignment = true;
             return Some(DeferredEvent::Respond(request, GroupResponse::JoinGroup(response)));
         }
-        handle.group.members.set_join(leader, Some(Awaiting::new(request)));
+        handle.group.members.set_awaiting_join(leader, Some(Awaiting::new(request)));
         handle.rebalance("the group was downgraded");
         let event = ClassicEvent::Awaiting { key: leader, request };
         Some(DeferredEvent::Classic(handle.identity, event))

@@ -159,7 +159,7 @@ impl GroupCoordinator {
     /// group is downgraded.
     ///
     /// Deviation: a removal that exceeds a batch is split, and does not downgrade the group. Each
-    /// part bumps the group epoch, so it is valid if later parts are lost. Kafka writes one batch.
+    /// chunk bumps the group epoch, so it is valid without later chunks. Kafka writes one batch.
     ///
     /// # Errors
     /// `EpochOverflow`, if the group epoch would overflow. Nothing changed.
@@ -172,12 +172,12 @@ impl GroupCoordinator {
     ) -> Result<(), ModernError> {
         let mut handle = self.modern::<Consumer>(key, env).ok_or(ModernError::UnknownMember)?;
         handle.log_removal(members, removal);
-        let parts = handle.split_removal(members);
-        if parts.len() > 1 {
-            let more = i32::try_from(parts.len() - 1).unwrap_or(i32::MAX);
-            handle.group.next_epoch()?.checked_add(more).ok_or(ModernError::EpochOverflow)?;
-            for part in parts {
-                handle.remove_consumers(part, removal)?;
+        let chunks = handle.split_removal(members);
+        if chunks.len() > 1 {
+            let bumps = i32::try_from(chunks.len() - 1).unwrap_or(i32::MAX);
+            handle.group.next_epoch()?.checked_add(bumps).ok_or(ModernError::EpochOverflow)?;
+            for chunk in chunks {
+                handle.remove_consumers(chunk, removal)?;
                 handle.journal.split_point();
             }
             return Ok(());

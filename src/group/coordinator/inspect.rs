@@ -3,7 +3,7 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-use super::modern::ServedType;
+use super::modern::SupportedType;
 use super::output::{GroupAnswer, GroupResponse};
 use super::table::Kind;
 use super::{DeferredEvent, GroupCoordinator};
@@ -46,13 +46,13 @@ impl InspectGroups<'_> {
     /// the group was backing off.
     pub fn end_resolution_backoff(&mut self, group_id: &str, env: &GroupEnv<'_>) -> bool {
         let group = self.0.groups.find_mut(group_id);
-        group.is_some_and(|(_, group)| group.backoff.end_for_resolution(env.now))
+        group.is_some_and(|(_, group)| group.backoff.clear_resolution(env.now))
     }
 
     /// Ends a group's back-off of target assignments. Returns whether the group was backing off.
     pub fn end_rebalance_backoff(&mut self, group_id: &str, env: &GroupEnv<'_>) -> bool {
         let group = self.0.groups.find_mut(group_id);
-        group.is_some_and(|(_, group)| group.backoff.end_for_rebalance(env.now))
+        group.is_some_and(|(_, group)| group.backoff.clear_rebalance(env.now))
     }
 
     /// All stored offsets.
@@ -121,7 +121,8 @@ impl InspectGroups<'_> {
 
     /// The ids of all consumer groups.
     pub fn consumer_groups(&self) -> Vec<Box<str>> {
-        let groups = self.0.groups.iter().filter(|(_, group)| Consumer::of(&group.kind).is_some());
+        let groups =
+            self.0.groups.iter().filter(|(_, group)| Consumer::downcast(&group.kind).is_some());
         groups.map(|(_, group)| Box::from(&*group.id)).collect()
     }
 
@@ -131,13 +132,14 @@ impl InspectGroups<'_> {
         group_id: &str,
         image: &dyn MetadataImage,
     ) -> Option<ConsumerGroupDescription> {
-        let group = Consumer::of(&self.0.groups.find(group_id)?.1.kind)?;
+        let group = Consumer::downcast(&self.0.groups.find(group_id)?.1.kind)?;
         Some(group.description(&self.0.config.consumer, image))
     }
 
     /// The members of a consumer group, sorted by member id.
     pub fn consumer_members(&self, group_id: &str) -> Vec<InspectedConsumerMember> {
-        let group = self.0.groups.find(group_id).and_then(|(_, group)| Consumer::of(&group.kind));
+        let group =
+            self.0.groups.find(group_id).and_then(|(_, group)| Consumer::downcast(&group.kind));
         let members = group.into_iter().flat_map(ConsumerGroup::members);
         members.map(|(_, member)| InspectedConsumerMember::new(member)).collect()
     }
@@ -152,7 +154,7 @@ impl InspectGroups<'_> {
     pub fn streams_groups(&self) -> impl Iterator<Item = (&str, InspectedStreamsGroup)> {
         self.0.groups.iter().filter_map(|(_, group)| {
             let config = self.0.per_type.streams.config(&group.id);
-            Some((&*group.id, InspectedStreamsGroup::new(Streams::of(&group.kind)?, config)))
+            Some((&*group.id, InspectedStreamsGroup::new(Streams::downcast(&group.kind)?, config)))
         })
     }
 

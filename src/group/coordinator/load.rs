@@ -27,7 +27,7 @@ impl GroupCoordinator {
     /// [`GroupRecordError`]. Nothing changed; continue with the next record. [`stats`](Self::stats)
     /// counts the skipped records. Deviation: in Kafka a corrupt record fails the whole load.
     pub fn replay(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), GroupRecordError> {
-        self.replay_at(self.loading.offset.wrapping_add(1), key, value)
+        self.replay_at(self.load_state.offset.wrapping_add(1), key, value)
     }
 
     /// [`replay`](Self::replay), with the record's offset in the log.
@@ -46,7 +46,7 @@ impl GroupCoordinator {
         if !self.runtime.is_replaying() {
             return Ok(());
         }
-        self.loading.offset = offset;
+        self.load_state.offset = offset;
         self.replay_record(key, value).inspect_err(|&error| self.skip_record(Some(offset), error))
     }
 
@@ -83,7 +83,7 @@ impl GroupCoordinator {
             GroupRecord::GroupMetadata { value, .. } => {
                 self.replay_classic(id, value.as_ref());
                 let has_members = value.as_ref().is_some_and(|group| !group.members.is_empty());
-                self.loading.on_classic_record(id, has_members);
+                self.load_state.on_classic_record(id, has_members);
             }
             GroupRecord::ShareGroupMetadata { is_present, .. } => {
                 self.replay_unsupported(id, UnsupportedType::Share, *is_present);
@@ -95,7 +95,7 @@ impl GroupCoordinator {
                 self.replay_unsupported(id, UnsupportedType::Streams, *is_present);
             }
             GroupRecord::ConsumerGroupMetadata { value, .. } => {
-                self.loading.on_consumer_record(id, value.is_none());
+                self.load_state.on_consumer_record(id, value.is_none());
             }
             _ => {}
         }
@@ -153,7 +153,7 @@ impl GroupCoordinator {
         self.start_after_load::<Consumer>(env);
         self.start_after_load::<Streams>(env);
         self.per_type.streams.queue_changed(self.groups.iter().map(|(_, group)| group));
-        for id in core::mem::take(&mut self.loading).downgraded {
+        for id in core::mem::take(&mut self.load_state).downgraded {
             let key = self.groups.key(&id);
             if let Some(mut handle) = key.and_then(|key| self.classic(key, env).ok()) {
                 handle.resume_downgrade();
@@ -168,7 +168,7 @@ impl GroupCoordinator {
     /// Replays the metadata record of an unsupported group, or its tombstone.
     fn replay_unsupported(&mut self, id: &str, kind: UnsupportedType, is_present: bool) {
         let found = self.groups.key(id);
-        match found.filter(|&key| self.unsupported(key, kind).is_some()) {
+        match found.filter(|&key| self.unsupported_mut(key, kind).is_some()) {
             Some(key) if !is_present => _ = self.remove_group(key),
             None if is_present => {
                 let group = UnsupportedGroup { kind, members: BTreeSet::new(), id_bytes: 0 };
@@ -191,7 +191,8 @@ impl GroupCoordinator {
         let mut reader = Reader::new(key);
         let key_type = reader.int16("type")?;
         let is_unsupported = |kind| kind == UnsupportedType::Share || self.config.streams.is_none();
-        let found = UnsupportedType::of_key(key_type).filter(|&(kind, _)| is_unsupported(kind));
+        let found =
+            UnsupportedType::from_key_type(key_type).filter(|&(kind, _)| is_unsupported(kind));
         let (kind, scope) = found.ok_or(error)?;
         let id = Text::read(&mut reader, false, "group id")?;
         let has_member = scope != RecordScope::Group;
@@ -203,7 +204,7 @@ impl GroupCoordinator {
         if is_present {
             self.replay_unsupported(id, kind, true);
         }
-        if let Some(group) = self.groups.key(id).and_then(|key| self.unsupported(key, kind))
+        if let Some(group) = self.groups.key(id).and_then(|key| self.unsupported_mut(key, kind))
             && let Some(member) = member.filter(|_| scope == RecordScope::Member)
         {
             let member = member.as_bytes();
@@ -216,12 +217,14 @@ impl GroupCoordinator {
         Ok(())
     }
 
-    fn unsupported(
+    fn unsupported_mut(
         &mut self,
         key: GroupKey,
         kind: UnsupportedType,
     ) -> Option<&mut UnsupportedGroup> {
-        let Kind::Unsupported(group) = &mut self.groups.get_mut(key)?.kind else { return None };
+        let Kind::Unsupported(group) = &mut self.groups.get_mut(key)?.kind else {
+            return None;
+        };
         (group.kind == kind).then_some(group)
     }
 }

@@ -145,20 +145,20 @@ pub struct GroupCoordinator {
     /// The count of groups ever created, which is the serial number of the newest group.
     created_groups: u64,
     /// Groups whose creation was rolled back, kept until their awaiting requests have responses.
-    rolled_back: Vec<Group>,
+    rolled_back_groups: Vec<Group>,
     per_type: PerType,
     /// The subscribed topics of all groups.
     subscriptions: Subscriptions,
     /// The last write that was created before the latest metadata image change.
     last_write_before_image: GroupWriteId,
-    loading: LoadState,
+    load_state: LoadState,
     /// Deleted topics that may still have committed offsets: the offset tombstones are not known to
     /// be committed, or the partition is being loaded.
     deleted_topics: Vec<ChangedTopic>,
     /// The last write with offset tombstones for deleted topics.
     last_topic_deletion: GroupWriteId,
     /// Groups that are new or may have become empty, to be registered for offset expiration.
-    emptied: Vec<GroupKey>,
+    emptied_groups: Vec<GroupKey>,
     next_expiration: Option<Deadline>,
     /// Where the offset expiration in progress resumes.
     expiration_cursor: Option<DueCursor>,
@@ -176,13 +176,13 @@ impl GroupCoordinator {
             config,
             groups: GroupTable::new(hash_seed),
             created_groups: 0,
-            rolled_back: Vec::new(),
+            rolled_back_groups: Vec::new(),
             subscriptions: Subscriptions::new(hash_seed),
             last_write_before_image: GroupWriteId(0),
-            loading: LoadState::default(),
+            load_state: LoadState::default(),
             deleted_topics: Vec::new(),
             last_topic_deletion: GroupWriteId(0),
-            emptied: Vec::new(),
+            emptied_groups: Vec::new(),
             next_expiration: None,
             expiration_cursor: None,
             stats: GroupStats::default(),
@@ -280,7 +280,7 @@ impl GroupCoordinator {
                 self.member_timed_out(key, member, timeout, env);
             }
             (Some(Kind::Streams(_)), TimerKey::Group(group)) => {
-                self.initial_delay_ended(group, env);
+                self.initial_delay_expired(group, env);
             }
             (Some(Kind::Consumer(_) | Kind::Unsupported(_)) | None, _) => {
                 debug_assert!(false, "{timer:?} has no owner");
@@ -298,7 +298,7 @@ impl GroupCoordinator {
     /// Like `finish_operation`, for an operation that a deferred event or a timer triggers. The
     /// caller runs `complete_deferred`.
     fn defer_operation(&mut self, event: Option<DeferredEvent>, env: &GroupEnv<'_>) {
-        self.schedule_emptied(env);
+        self.schedule_empty_groups(env);
         let changes = self.runtime.journal.current_undo().map(|it| &*it);
         self.per_type.streams.queue_epoch_changes(changes, &self.groups);
         self.runtime.finish(GroupWriteKind::Plain, event, env.now, env.time);
@@ -379,7 +379,7 @@ impl GroupCoordinator {
             }
             None => (self.groups.insert(id, group), None),
         };
-        self.emptied.push(key);
+        self.emptied_groups.push(key);
         (key, Undo::Group { key, before })
     }
 

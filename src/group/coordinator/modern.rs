@@ -25,12 +25,12 @@ use crate::metadata::ImageChanges;
 use crate::sort::sort_by_key;
 
 /// Connects a [`GroupType`] to its variants of [`Kind`] and [`Undo`], and to its configs.
-pub(super) trait ServedType: GroupType {
-    fn kind(group: ModernGroup<Self>) -> Kind;
-    fn of(kind: &Kind) -> Option<&ModernGroup<Self>>;
-    fn of_mut(kind: &mut Kind) -> Option<&mut ModernGroup<Self>>;
-    fn undo(undo: ModernUndo<Self>) -> Undo;
-    fn of_undo(undo: &Undo) -> Option<&ModernUndo<Self>>;
+pub(super) trait SupportedType: GroupType {
+    fn to_kind(group: ModernGroup<Self>) -> Kind;
+    fn downcast(kind: &Kind) -> Option<&ModernGroup<Self>>;
+    fn downcast_mut(kind: &mut Kind) -> Option<&mut ModernGroup<Self>>;
+    fn to_undo(undo: ModernUndo<Self>) -> Undo;
+    fn downcast_undo(undo: &Undo) -> Option<&ModernUndo<Self>>;
 
     /// Returns the group's effective configs, and the type-specific state that its handle borrows.
     fn context<'c>(
@@ -41,32 +41,32 @@ pub(super) trait ServedType: GroupType {
     ) -> (ModernSettings, Self::Context<'c>);
 }
 
-/// Implements the conversions of [`ServedType`] for one variant of [`Kind`] and [`Undo`].
+/// Implements the conversions of [`SupportedType`] for one variant of [`Kind`] and [`Undo`].
 macro_rules! variant_methods {
     ($variant:ident) => {
-        fn kind(group: ModernGroup<Self>) -> Kind {
+        fn to_kind(group: ModernGroup<Self>) -> Kind {
             Kind::$variant(group)
         }
 
-        fn of(kind: &Kind) -> Option<&ModernGroup<Self>> {
+        fn downcast(kind: &Kind) -> Option<&ModernGroup<Self>> {
             if let Kind::$variant(group) = kind { Some(group) } else { None }
         }
 
-        fn of_mut(kind: &mut Kind) -> Option<&mut ModernGroup<Self>> {
+        fn downcast_mut(kind: &mut Kind) -> Option<&mut ModernGroup<Self>> {
             if let Kind::$variant(group) = kind { Some(group) } else { None }
         }
 
-        fn undo(undo: ModernUndo<Self>) -> Undo {
+        fn to_undo(undo: ModernUndo<Self>) -> Undo {
             Undo::$variant(undo)
         }
 
-        fn of_undo(undo: &Undo) -> Option<&ModernUndo<Self>> {
+        fn downcast_undo(undo: &Undo) -> Option<&ModernUndo<Self>> {
             if let Undo::$variant(undo) = undo { Some(undo) } else { None }
         }
     };
 }
 
-impl ServedType for Consumer {
+impl SupportedType for Consumer {
     variant_methods!(Consumer);
 
     fn context<'c>(
@@ -92,7 +92,7 @@ impl ServedType for Consumer {
     }
 }
 
-impl ServedType for Streams {
+impl SupportedType for Streams {
     variant_methods!(Streams);
 
     fn context<'c>(
@@ -126,22 +126,22 @@ impl PerType {
     }
 }
 
-impl<K: ServedType> From<ModernUndo<K>> for Undo {
+impl<K: SupportedType> From<ModernUndo<K>> for Undo {
     fn from(undo: ModernUndo<K>) -> Self {
-        K::undo(undo)
+        K::to_undo(undo)
     }
 }
 
 impl GroupCoordinator {
     /// Borrows the group with this key, if it is of this type.
-    pub(super) fn modern<'c, 'e: 'c, K: ServedType>(
+    pub(super) fn modern<'c, 'e: 'c, K: SupportedType>(
         &'c mut self,
         key: GroupKey,
         env: &GroupEnv<'e>,
     ) -> Option<ModernGroupMut<'c, K>> {
         let mut quota_of_others = self.quota();
         let Group { id, serial, kind, backoff } = self.groups.get_mut(key)?;
-        let group = K::of_mut(kind)?;
+        let group = K::downcast_mut(kind)?;
         quota_of_others.used.members -= group.len();
         quota_of_others.used.bytes -= group.heap_size();
         let (settings, context) =
@@ -158,7 +158,7 @@ impl GroupCoordinator {
             timers: &mut self.runtime.timers,
             subscriptions: &mut self.subscriptions,
             stats: &mut self.stats,
-            emptied: &mut self.emptied,
+            emptied_groups: &mut self.emptied_groups,
             quota_of_others,
             image: env.image,
             now: env.now,
@@ -167,7 +167,7 @@ impl GroupCoordinator {
     }
 
     /// Borrows the group with this id, if it is of this type.
-    pub(super) fn find_modern<'c, 'e: 'c, K: ServedType>(
+    pub(super) fn find_modern<'c, 'e: 'c, K: SupportedType>(
         &'c mut self,
         group_id: &str,
         env: &GroupEnv<'e>,
@@ -176,30 +176,32 @@ impl GroupCoordinator {
     }
 
     /// Creates an empty group of this type.
-    pub(super) fn new_modern<K: ServedType>(&self) -> Kind {
-        K::kind(ModernGroup::new(self.config.offsets.hash_seed))
+    pub(super) fn new_modern<K: SupportedType>(&self) -> Kind {
+        K::to_kind(ModernGroup::new(self.config.offsets.hash_seed))
     }
 
     /// Replaces a classic group with an empty group of type `K`, and writes the classic tombstone.
-    pub(super) fn replace_classic_group<K: ServedType>(&mut self, key: GroupKey, id: &str) {
+    pub(super) fn replace_classic_group<K: SupportedType>(&mut self, key: GroupKey, id: &str) {
         self.runtime.put_classic_tombstone(id);
         self.create_group(Some(key), id, self.new_modern::<K>());
     }
 
     /// Replays a record. Any record but a tombstone creates a missing group, and replaces a group
     /// of another type.
-    pub(super) fn replay_modern<K: ServedType>(
+    pub(super) fn replay_modern<K: SupportedType>(
         &mut self,
         id: &str,
         change: Change<'_, K>,
         is_tombstone: bool,
     ) {
         let key = match self.groups.find(id) {
-            Some((key, group)) if K::of(&group.kind).is_some() => key,
+            Some((key, group)) if K::downcast(&group.kind).is_some() => key,
             _ if is_tombstone => return,
             found => self.put_group(found.map(|(key, _)| key), id, self.new_modern::<K>()).0,
         };
-        if let Some(group) = self.groups.get_mut(key).and_then(|group| K::of_mut(&mut group.kind)) {
+        if let Some(group) =
+            self.groups.get_mut(key).and_then(|group| K::downcast_mut(&mut group.kind))
+        {
             group.apply(change);
             if K::has_no_records(group) {
                 self.remove_group(key);
@@ -211,8 +213,8 @@ impl GroupCoordinator {
 
     /// Starts the timers of all members after a load. Each group compares its topics with the
     /// metadata image at its next heartbeat.
-    pub(super) fn start_after_load<K: ServedType>(&mut self, env: &GroupEnv<'_>) {
-        let groups = self.groups.iter().filter(|(_, group)| K::of(&group.kind).is_some());
+    pub(super) fn start_after_load<K: SupportedType>(&mut self, env: &GroupEnv<'_>) {
+        let groups = self.groups.iter().filter(|(_, group)| K::downcast(&group.kind).is_some());
         let mut keys: Vec<GroupKey> = groups.map(|(key, _)| key).collect();
         sort_by_key(&mut keys, |&key| self.groups.get(key).map(|group| &*group.id));
         for key in keys {

@@ -116,7 +116,7 @@ impl GroupCoordinator {
         env: &mut GroupEnv<'_>,
     ) {
         let group = if fetch.require_stable {
-            self.groups.find(fetch.group_id).map(|(_, group)| CommittedGroup::of(group))
+            self.groups.find(fetch.group_id).map(|(_, group)| CommittedGroup::new(group))
         } else {
             self.committed_group(fetch.group_id)
         };
@@ -256,16 +256,16 @@ impl GroupCoordinator {
         for id in simple_group_ids {
             self.put_simple_group(&id, env.time);
         }
-        self.emptied = self.groups.iter().map(|(key, _)| key).collect();
-        for &key in &self.emptied {
+        self.emptied_groups = self.groups.iter().map(|(key, _)| key).collect();
+        for &key in &self.emptied_groups {
             if let Some(Group { kind: Kind::Classic(group), .. }) = self.groups.get_mut(key)
                 && group.state_time == Some(PLACEHOLDER_TIME)
             {
                 group.state_time = Some(env.time);
             }
         }
-        self.schedule_emptied(env);
-        self.emptied = Vec::new();
+        self.schedule_empty_groups(env);
+        self.emptied_groups = Vec::new();
         self.schedule_expiration(env);
     }
 
@@ -276,8 +276,8 @@ impl GroupCoordinator {
     }
 
     /// Registers the groups that have become empty for offset expiration.
-    pub(super) fn schedule_emptied(&mut self, env: &GroupEnv<'_>) {
-        while let Some(key) = self.emptied.pop() {
+    pub(super) fn schedule_empty_groups(&mut self, env: &GroupEnv<'_>) {
+        while let Some(key) = self.emptied_groups.pop() {
             let Some(group) = self.groups.get_mut(key) else { continue };
             match &mut group.kind {
                 Kind::Consumer(group) if group.is_empty() => group.empty_since = Some(env.time),
@@ -300,7 +300,7 @@ impl GroupCoordinator {
             let topics = core::mem::take(&mut self.deleted_topics);
             self.delete_offsets_of_topics(&topics, true, env);
         }
-        self.schedule_emptied(env);
+        self.schedule_empty_groups(env);
         let (mut due, mut cost) = (Vec::<Box<[u8]>>::new(), 0);
         for (next, id, offsets) in self.runtime.journal.store.due_groups(cursor, env.time) {
             if cost >= EXPIRATION_BUDGET {
@@ -313,7 +313,7 @@ impl GroupCoordinator {
         }
         sort(&mut due);
         for id in due {
-            self.expire(Text::from(&*id), env);
+            self.expire_group(Text::from(&*id), env);
         }
         self.finish_operation(None, env);
         self.schedule_expiration(env);
@@ -325,7 +325,7 @@ impl GroupCoordinator {
         self.next_expiration = Some(self.runtime.timers.deadline(env.now.saturating_add(delay_ms)));
     }
 
-    fn expire(&mut self, id: Text<'_>, env: &GroupEnv<'_>) {
+    fn expire_group(&mut self, id: Text<'_>, env: &GroupEnv<'_>) {
         let key = id.as_str().and_then(|id| self.groups.key(id));
         let group = key.and_then(|key| self.groups.get(key)).map(|it| &it.kind);
         let may_delete_group = match group {
@@ -358,7 +358,7 @@ impl GroupCoordinator {
             self.roll_back_operation();
             return self.respond(request, GroupResponse::Offsets(response));
         }
-        self.schedule_emptied(env);
+        self.schedule_empty_groups(env);
         let event = DeferredEvent::Respond(request, GroupResponse::Offsets(response));
         self.runtime.finish(kind, Some(event), env.now, env.time);
         self.complete_deferred(env);
@@ -391,7 +391,7 @@ fn with_view<R>(
                 topics: if group.topics.is_some() { known } else { Topics::Unknown },
                 has_member: members.find(member_id).and_then(|key| members.member(key)).is_some(),
                 instance_member: instance.map(|slot| &*slot.id),
-                has_pending_members: members.pending() > 0,
+                has_pending_members: members.pending_count() > 0,
             })))
         }
         Some(Kind::Consumer(group)) => {
@@ -400,13 +400,13 @@ fn with_view<R>(
             let epoch = |member: &_, it: &OffsetToCommit<'_>| {
                 assignment_epoch(member, TopicIdPartition::new(it.topic_id, it.partition))
             };
-            with_modern(group, member_id, topics, epoch, with)
+            with_modern_view(group, member_id, topics, epoch, with)
         }
         Some(Kind::Streams(group)) => {
             let epoch = |member: &_, it: &OffsetToCommit<'_>| {
                 group.task_epoch(member, it.topic, it.partition)
             };
-            with_modern(
+            with_modern_view(
                 group,
                 member_id,
                 Topics::Known(&|topic| group.is_subscribed_to(topic)),
@@ -427,7 +427,7 @@ fn with_view<R>(
 
 /// Like `with_view`, for a consumer or streams group. `epoch` returns the epoch at which an
 /// offset's partition was assigned to the member.
-fn with_modern<K: GroupType, R>(
+fn with_modern_view<K: GroupType, R>(
     group: &ModernGroup<K>,
     member_id: &str,
     topics: Topics<'_>,

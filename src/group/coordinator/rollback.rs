@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use tracing::warn;
 
 use super::GroupCoordinator;
-use super::modern::ServedType;
+use super::modern::SupportedType;
 use super::table::{Group, Kind};
 use crate::group::consumer::{Consumer, ConsumerRecord};
 use crate::group::heap::{self, HeapSize};
@@ -45,7 +45,7 @@ impl Undo {
     /// Returns the state of `group` before this entry's change; `None` if it did not exist.
     fn before<'a>(&'a self, group: Option<CommittedGroup<'a>>) -> Option<CommittedGroup<'a>> {
         match self {
-            Self::Group { before, .. } => before.as_deref().map(CommittedGroup::of),
+            Self::Group { before, .. } => before.as_deref().map(CommittedGroup::new),
             Self::Consumer(_) | Self::Streams(_) => group.map(|mut group| {
                 group.undo_log.push(self);
                 group
@@ -86,9 +86,9 @@ impl UndoSummary {
 impl GroupCoordinator {
     /// Aborts the current operation: drops its records, and rolls back its changes.
     pub(super) fn roll_back_operation(&mut self) {
-        let undone = self.runtime.journal.roll_back_operation();
-        self.roll_back_all(undone);
-        self.rolled_back.clear();
+        let undo_log = self.runtime.journal.roll_back_operation();
+        self.roll_back_all(undo_log);
+        self.rolled_back_groups.clear();
     }
 
     /// Rolls back a write that the log has rejected, and all later writes. O(n log n) in the
@@ -117,7 +117,7 @@ impl GroupCoordinator {
             self.back_off(*key, summary, rollback.is_oversized, env.now);
         }
         self.complete_deferred(env);
-        self.rolled_back.clear();
+        self.rolled_back_groups.clear();
         sort_by_key(&mut summaries, |(key, _)| self.groups.get(*key).map(|group| &*group.id));
         let has_new_image = write <= self.last_write_before_image;
         for (key, summary) in summaries {
@@ -126,18 +126,20 @@ impl GroupCoordinator {
                     _ = self.classic(key, env).map(|mut it| it.restore_sessions());
                 }
                 Some(Kind::Consumer(_)) => {
-                    self.restore::<Consumer>(key, summary, has_new_image, env);
+                    self.restore_transient_state::<Consumer>(key, summary, has_new_image, env);
                 }
-                Some(Kind::Streams(_)) => self.restore::<Streams>(key, summary, has_new_image, env),
+                Some(Kind::Streams(_)) => {
+                    self.restore_transient_state::<Streams>(key, summary, has_new_image, env);
+                }
                 Some(Kind::Unsupported(_)) | None => {}
             }
         }
     }
 
-    /// Summarizes `undone` per group. Call it before the rollback.
-    fn summarize_undo(&self, undone: &[Undo]) -> Vec<(GroupKey, UndoSummary)> {
+    /// Summarizes `undo_log` per group. Call it before the rollback.
+    fn summarize_undo(&self, undo_log: &[Undo]) -> Vec<(GroupKey, UndoSummary)> {
         let mut groups = BTreeMap::<GroupKey, UndoSummary>::new();
-        for undo in undone {
+        for undo in undo_log {
             let summary = groups.entry(undo.group()).or_default();
             summary.records += 1;
             match undo {
@@ -147,7 +149,7 @@ impl GroupCoordinator {
                     summary.add(undo);
                     if let UndoEntry::Group(ConsumerRecord::Regex(regex, _)) = &undo.entry {
                         let group =
-                            self.groups.get(undo.group).and_then(|it| Consumer::of(&it.kind));
+                            self.groups.get(undo.group).and_then(|it| Consumer::downcast(&it.kind));
                         let regex = group.and_then(|group| group.regex_entry(regex));
                         // A regex without a resolution means that the record was a tombstone.
                         summary.is_resolution |= regex.is_some_and(|it| it.resolution.is_some());
@@ -176,7 +178,7 @@ impl GroupCoordinator {
 
     /// Restores the state that is not persisted, such as timers. `has_new_image` is whether the
     /// metadata image has changed since the write began.
-    fn restore<K: ServedType>(
+    fn restore_transient_state<K: SupportedType>(
         &mut self,
         key: GroupKey,
         summary: UndoSummary,
@@ -190,7 +192,7 @@ impl GroupCoordinator {
             }
             handle.restore_timers((!summary.is_whole_group).then_some(summary.members));
         }
-        let is_empty = |group: &&Group| K::of(&group.kind).is_some_and(ModernGroup::is_empty);
+        let is_empty = |group: &&Group| K::downcast(&group.kind).is_some_and(ModernGroup::is_empty);
         if let Some(group) = self.groups.get(key).filter(is_empty) {
             // Offset expiration may have stopped tracking the group while it had a member.
             self.runtime.journal.store.schedule_empty_group((*group.id).into(), None);
@@ -198,10 +200,10 @@ impl GroupCoordinator {
     }
 
     /// Applies the undo entries. Returns the timers of the members that are removed, newest first.
-    fn roll_back_all(&mut self, undone: Vec<Undo>) -> Vec<DroppedTimers> {
-        let groups: Vec<GroupKey> = undone.iter().map(Undo::group).collect();
+    fn roll_back_all(&mut self, undo_log: Vec<Undo>) -> Vec<DroppedTimers> {
+        let groups: Vec<GroupKey> = undo_log.iter().map(Undo::group).collect();
         let mut dropped = Vec::new();
-        for undo in undone {
+        for undo in undo_log {
             match undo {
                 Undo::Group { key, before } => self.roll_back_group(key, before),
                 Undo::Consumer(undo) => dropped.extend(self.roll_back_record(undo)),
@@ -223,9 +225,9 @@ impl GroupCoordinator {
         dropped
     }
 
-    fn roll_back_record<K: ServedType>(&mut self, undo: ModernUndo<K>) -> Option<DroppedTimers> {
+    fn roll_back_record<K: SupportedType>(&mut self, undo: ModernUndo<K>) -> Option<DroppedTimers> {
         let group = self.groups.get_mut(undo.group);
-        let group = group.and_then(|Group { id, kind, .. }| Some((id, K::of_mut(kind)?)));
+        let group = group.and_then(|Group { id, kind, .. }| Some((id, K::downcast_mut(kind)?)));
         debug_assert!(group.is_some(), "undo entries are applied newest first");
         group
             .and_then(|(id, group)| group.roll_back_with_timers(id, undo, &mut self.runtime.timers))
@@ -234,7 +236,7 @@ impl GroupCoordinator {
     fn roll_back_group(&mut self, key: GroupKey, before: Option<Box<Group>>) {
         if let Some(group) = self.groups.remove(key) {
             self.subscriptions.remove(&group.id);
-            self.rolled_back.push(group);
+            self.rolled_back_groups.push(group);
         }
         let Some(mut group) = before else { return };
         // While the group was removed, the timer queue may have dropped the group's entries.
@@ -246,13 +248,13 @@ impl GroupCoordinator {
         }
         group.subscribe(&mut self.subscriptions);
         self.groups.restore(key, *group);
-        self.emptied.push(key);
+        self.emptied_groups.push(key);
     }
 
     /// Returns the committed state of a group. O(1), and O(uncommitted group changes).
     pub(super) fn committed_group(&self, group_id: &str) -> Option<CommittedGroup<'_>> {
         let live = self.groups.find(group_id);
-        let mut found = live.map(|(key, group)| (key, CommittedGroup::of(group)));
+        let mut found = live.map(|(key, group)| (key, CommittedGroup::new(group)));
         for change in self.runtime.journal.undo_entries().rev() {
             let key = change.group();
             if found.as_ref().is_none_or(|(found, _)| *found == key) {
@@ -267,13 +269,13 @@ impl GroupCoordinator {
     pub(super) fn committed_groups(&self) -> impl Iterator<Item = CommittedGroup<'_>> {
         let mut changed = BTreeMap::new();
         for change in self.runtime.journal.undo_entries().rev() {
-            let live = || self.groups.get(change.group()).map(CommittedGroup::of);
+            let live = || self.groups.get(change.group()).map(CommittedGroup::new);
             let group = changed.entry(change.group()).or_insert_with(live);
             *group = change.before(group.take());
         }
         let unchanged: Vec<_> = { self.groups.iter() }
             .filter(|(key, _)| !changed.contains_key(key))
-            .map(|(_, group)| CommittedGroup::of(group))
+            .map(|(_, group)| CommittedGroup::new(group))
             .collect();
         unchanged.into_iter().chain(changed.into_values().flatten())
     }
@@ -291,19 +293,19 @@ pub(super) struct CommittedGroup<'a> {
 
 impl<'a> CommittedGroup<'a> {
     /// Views a group with all its changes, committed or not.
-    pub(super) fn of(group: &'a Group) -> Self {
+    pub(super) fn new(group: &'a Group) -> Self {
         Self { id: &group.id, kind: &group.kind, undo_log: Vec::new() }
     }
 
     /// The undo entries of the group's uncommitted records, newest first.
-    pub(super) fn undo_log<K: ServedType + 'a>(
+    pub(super) fn undo_log<K: SupportedType + 'a>(
         &self,
     ) -> impl DoubleEndedIterator<Item = &'a ModernUndo<K>> {
-        self.undo_log.iter().copied().filter_map(K::of_undo)
+        self.undo_log.iter().copied().filter_map(K::downcast_undo)
     }
 
     /// The state of `group` before its uncommitted records.
-    pub(super) fn state<K: ServedType + 'a>(&self, group: &ModernGroup<K>) -> K::State {
+    pub(super) fn state<K: SupportedType + 'a>(&self, group: &ModernGroup<K>) -> K::State {
         self.undo_log::<K>().next_back().map_or_else(|| K::state(group), |undo| undo.state)
     }
 }

@@ -7,7 +7,7 @@ use hashbrown::HashMap;
 use tracing::info;
 
 use super::config::GroupConfig;
-use super::modern::ServedType;
+use super::modern::SupportedType;
 use super::output::GroupResponse;
 use super::rollback::{CommittedGroup, Undo};
 use super::table::{Group, GroupTable, Kind};
@@ -53,8 +53,8 @@ impl StreamsState {
 
     /// Whether the plugin may store a topology description of the group, which blocks its deletion.
     ///
-    /// Deviation: `DeleteGroups` and a conversion also check this when they write their tombstones.
-    /// Kafka checks only before it calls the plugin, so a description pushed in between is leaked.
+    /// Deviation: `DeleteGroups` and a group type conversion also check this when they write their
+    /// tombstones. Kafka checks only before the plugin call, and leaks a description pushed later.
     pub(super) fn may_hold_description(&self, group: &StreamsGroup) -> bool {
         let stored = Streams::state(group).epochs.description.stored;
         self.has_plugin && stored != DescriptionEpochs::NONE.stored
@@ -101,7 +101,7 @@ impl StreamsState {
 }
 
 fn epochs_of(kind: &Kind) -> Option<TopologyEpochs> {
-    Streams::of(kind).map(|group| Streams::state(group).epochs)
+    Streams::downcast(kind).map(|group| Streams::state(group).epochs)
 }
 
 impl GroupCoordinator {
@@ -227,12 +227,13 @@ impl GroupCoordinator {
     /// The committed topology epochs of a streams group. O(uncommitted changes).
     pub fn committed_topology_epochs(&self, group_id: &str) -> Option<TopologyEpochs> {
         let committed = self.committed_group(group_id)?;
-        Some(committed.state(Streams::of(committed.kind)?).epochs)
+        Some(committed.state(Streams::downcast(committed.kind)?).epochs)
     }
 
     /// Whether a streams group has this member, committed or not. O(1).
     pub fn has_streams_member(&self, group_id: &str, member_id: &str) -> bool {
-        let group = self.groups.find(group_id).and_then(|(_, group)| Streams::of(&group.kind));
+        let group =
+            self.groups.find(group_id).and_then(|(_, group)| Streams::downcast(&group.kind));
         group.is_some_and(|group| group.find(member_id).is_some())
     }
 
@@ -284,7 +285,7 @@ impl GroupCoordinator {
     ) -> Result<(), GroupRecordError> {
         let record = StreamsGroupRecord::decode(key, value)?;
         if record.value == StreamsRecordValue::Metadata(None) {
-            // As in Kafka, this tombstone removes the group, though the topology's comes later.
+            // As in Kafka, this tombstone removes the group before the topology's tombstone does.
             let topology = change_of(StreamsRecordValue::Topology(None));
             self.replay_modern(record.group_id, topology, true);
         }
@@ -293,7 +294,7 @@ impl GroupCoordinator {
     }
 
     /// Ends the initial rebalance delay of a streams group.
-    pub(super) fn initial_delay_ended(&mut self, group: GroupKey, env: &mut GroupEnv<'_>) {
+    pub(super) fn initial_delay_expired(&mut self, group: GroupKey, env: &mut GroupEnv<'_>) {
         if let Some(mut handle) = self.modern::<Streams>(group, env) {
             handle.end_initial_delay();
         }

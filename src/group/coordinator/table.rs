@@ -49,21 +49,21 @@ pub(super) struct Totals {
 }
 
 impl Totals {
-    /// Adds a group to the totals or subtracts it, depending on `update`.
-    fn count(&mut self, group: &Group, update: impl Fn(&mut usize, usize)) {
+    /// Adds a group to the totals or subtracts it, depending on `apply`.
+    fn update(&mut self, group: &Group, apply: impl Fn(&mut usize, usize)) {
         let (members, pending) = match &group.kind {
-            Kind::Classic(group) => (group.members.len(), group.members.pending()),
+            Kind::Classic(group) => (group.members.len(), group.members.pending_count()),
             Kind::Consumer(group) => (group.len(), 0),
             Kind::Streams(group) => (group.len(), 0),
             Kind::Unsupported(_) => (0, 0),
         };
-        update(&mut self.usage.groups, 1);
-        update(&mut self.usage.members, members + pending);
+        apply(&mut self.usage.groups, 1);
+        apply(&mut self.usage.members, members + pending);
         // A member has up to three records, and each key repeats the group id.
         let keys = 3 * members * heap::long_key_bytes(group.id.as_bytes());
-        update(&mut self.usage.bytes, group.heap_size() + keys);
-        update(&mut self.non_empty_groups, usize::from(members > 0));
-        update(&mut self.pending_members, pending);
+        apply(&mut self.usage.bytes, group.heap_size() + keys);
+        apply(&mut self.non_empty_groups, usize::from(members > 0));
+        apply(&mut self.pending_members, pending);
     }
 }
 
@@ -125,7 +125,7 @@ impl GroupTable {
     fn totals_of_groups(&self) -> Totals {
         let mut totals = self.totals;
         if let Some(group) = self.borrowed.and_then(|key| self.groups.get(key.0)) {
-            totals.count(group, |sum, part| *sum += part);
+            totals.update(group, |sum, amount| *sum += amount);
         }
         totals
     }
@@ -137,7 +137,7 @@ impl GroupTable {
             self.totals = self.totals_of_groups();
             self.borrowed = key;
             if let Some(group) = key.and_then(|key| self.groups.get(key.0)) {
-                self.totals.count(group, |sum, part| *sum -= part);
+                self.totals.update(group, |sum, amount| *sum -= amount);
             }
         }
     }
@@ -235,7 +235,7 @@ pub(super) enum UnsupportedType {
 impl UnsupportedType {
     /// Maps a record key type to its group type and scope. `None` for the group's own metadata
     /// record, and for other group types.
-    pub(super) const fn of_key(key_type: i16) -> Option<(Self, RecordScope)> {
+    pub(super) const fn from_key_type(key_type: i16) -> Option<(Self, RecordScope)> {
         match key_type {
             10 => Some((Self::Share, RecordScope::Member)),
             9 | 12 | 15 => Some((Self::Share, RecordScope::Group)),

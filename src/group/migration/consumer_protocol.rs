@@ -12,7 +12,7 @@ use crate::sort::{sort, sort_by_key};
 use crate::topic::TopicIdPartition;
 
 /// Resolves topic names to ids, skipping unknown topics. The result is sorted and distinct.
-pub(super) fn known_partitions<'a>(
+pub(super) fn resolve_partitions<'a>(
     topics: impl Iterator<Item = TopicPartitions<'a>>,
     image: &dyn MetadataImage,
 ) -> Vec<TopicIdPartition> {

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use tracing::info;
 
-use super::consumer_protocol::{assignment_bytes, known_partitions, member_metadata};
+use super::consumer_protocol::{assignment_bytes, member_metadata, resolve_partitions};
 use crate::codec::check_short_string;
 use crate::error_code::ErrorCode;
 use crate::group::classic::{
@@ -35,7 +35,7 @@ struct UpgradedMember {
     owned: Vec<TopicIdPartition>,
 }
 
-/// A member's claim to a partition during an upgrade, the strongest claim first.
+/// The reason why a member may own a partition during an upgrade, in order of precedence.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Claim {
     /// The member consumes the partition, and keeps it.
@@ -89,11 +89,11 @@ impl Upgrade {
         backoff.may_rebalance(env.now)?;
         // Deviation: Kafka assumes that members own exactly their target assignments, and may give
         // a partition to a second consumer.
-        if !classic.owners_are_known() {
+        if !classic.knows_owned_partitions() {
             let code = ErrorCode::CoordinatorLoadInProgress;
             return Err(ConsumerGroupError::Unavailable { code });
         }
-        let (members, has_unrevoked) = convert(classic, env.image).ok_or(rejected)?;
+        let (members, has_unrevoked) = convert_members(classic, env.image).ok_or(rejected)?;
         // Members never have epoch 0, which is reserved for join requests.
         let epoch = classic.generation.max(i32::from(!members.is_empty()));
         let was_reconciled = classic.state == ClassicGroupState::Stable
@@ -167,7 +167,10 @@ fn is_fully_assigned(group: &ConsumerGroup, image: &dyn MetadataImage) -> bool {
 /// Returns the converted members sorted by id, and whether any member still owns a partition that
 /// it has to revoke. `None` if a subscription or assignment cannot be decoded, or an assignment has
 /// user data.
-fn convert(group: &ClassicGroup, image: &dyn MetadataImage) -> Option<(Vec<UpgradedMember>, bool)> {
+fn convert_members(
+    group: &ClassicGroup,
+    image: &dyn MetadataImage,
+) -> Option<(Vec<UpgradedMember>, bool)> {
     let protocol = group.protocol.as_deref().unwrap_or_default();
     let mut slots: Vec<_> = group.members.iter().collect();
     sort_by_key(&mut slots, |&(_, slot, _)| &slot.id);
@@ -197,8 +200,8 @@ fn convert(group: &ClassicGroup, image: &dyn MetadataImage) -> Option<(Vec<Upgra
     sort(&mut claimed);
     let mut has_unrevoked = false;
     for claimants in claimed.chunk_by(|(one, ..), (next, ..)| one == next) {
-        // If no claimant has to revoke the partition, the first by member id owns it. Otherwise the
-        // strongest claim wins.
+        // If no member has to revoke the partition, the first by member id owns it. Otherwise the
+        // `Claim` with the highest precedence wins.
         let must_revoke = claimants.iter().any(|&(.., claim)| claim.is_revoking());
         let &(partition, index, claim) =
             claimants.iter().min_by_key(|&&(.., claim)| must_revoke.then_some(claim))?;
@@ -208,7 +211,7 @@ fn convert(group: &ClassicGroup, image: &dyn MetadataImage) -> Option<(Vec<Upgra
     Some((members, has_unrevoked))
 }
 
-/// A member's claims: the partitions that it was assigned, or may still consume.
+/// The partitions that a member was assigned or may still consume, each with the reason.
 ///
 /// Deviation: a member owns a partition until its `JoinGroup` no longer reports it. Kafka treats
 /// partitions that are not in the last assignment as free, and gives them to the new member at once
@@ -218,11 +221,11 @@ fn partition_claims(
     subscription: &Subscription<'_>,
     image: &dyn MetadataImage,
 ) -> Option<Vec<(TopicIdPartition, Claim)>> {
-    let assigned = partitions_in(&member.assignment, image)?;
+    let assigned = decode_assignment(&member.assignment, image)?;
     let is_assigned = |partition: &TopicIdPartition| assigned.binary_search(partition).is_ok();
-    let reported = || known_partitions(subscription.owned.iter(), image);
+    let reported = || resolve_partitions(subscription.owned.iter(), image);
     let (owned, maybe_owned) = match &member.synced_assignment {
-        Some(synced_assignment) => (partitions_in(synced_assignment, image)?, reported()),
+        Some(synced_assignment) => (decode_assignment(synced_assignment, image)?, reported()),
         None => (reported(), Vec::new()),
     };
     let owned = owned
@@ -234,7 +237,7 @@ fn partition_claims(
 }
 
 /// The sorted partitions of an assignment. `None` if it cannot be decoded, or has user data.
-fn partitions_in(bytes: &[u8], image: &dyn MetadataImage) -> Option<Vec<TopicIdPartition>> {
+fn decode_assignment(bytes: &[u8], image: &dyn MetadataImage) -> Option<Vec<TopicIdPartition>> {
     if bytes.is_empty() {
         return Some(Vec::new());
     }
@@ -247,7 +250,7 @@ fn partitions_in(bytes: &[u8], image: &dyn MetadataImage) -> Option<Vec<TopicIdP
     topics.reverse();
     sort_by_key(&mut topics, |it| it.topic);
     topics.dedup_by_key(|it| it.topic);
-    Some(known_partitions(topics.into_iter(), image))
+    Some(resolve_partitions(topics.into_iter(), image))
 }
 
 impl ConsumerGroup {

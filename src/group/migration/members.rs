@@ -4,7 +4,7 @@ use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use super::consumer_protocol::{assignment_bytes, known_partitions, member_metadata};
+use super::consumer_protocol::{assignment_bytes, member_metadata, resolve_partitions};
 use crate::codec::SHORT_STRING_MAX;
 use crate::error_code::ErrorCode;
 use crate::group::classic::{
@@ -102,14 +102,14 @@ impl ConsumerGroupMut<'_> {
         };
         let update = self.update_metadata(request, requester, member_id, true, updated);
         let update = update.map_err(to_classic_error)?;
-        self.bump_epoch_if_due(update.bump).map_err(to_classic_error)?;
+        self.bump_epoch_if_due(update.bump_reason).map_err(to_classic_error)?;
         if downgrades {
             let needs_rebalance = !self.group.is_reconciled_without(member_id);
             let classic = self.downgrade(&[], Some(member_id), generation);
             return Ok(JoinOutcome::Downgrade(Box::new(classic), needs_rebalance));
         }
         self.assign(Some(&update)).map_err(to_classic_error)?;
-        let owned = known_partitions(subscription.owned.iter(), self.image);
+        let owned = resolve_partitions(subscription.owned.iter(), self.image);
         let owned = owned.iter().map(|it| (it.topic_id, core::slice::from_ref(&it.partition)));
         let owned: Vec<(TopicId, &[i32])> = owned.collect();
         self.reconcile_member(update.member, update.has_new_subscription, Some(&owned))
@@ -132,8 +132,8 @@ impl ConsumerGroupMut<'_> {
             group: self.identity,
             member_id,
             timeouts: ClassicTimeouts {
-                session_ms: join.session_timeout_ms,
-                sync_ms: Some(join.rebalance_timeout()),
+                session_timeout_ms: join.session_timeout_ms,
+                sync_timeout_ms: Some(join.rebalance_timeout()),
             },
             response: ClassicResponse::Join(response),
         };
@@ -185,7 +185,10 @@ impl ConsumerGroupMut<'_> {
             request,
             group: self.identity,
             member_id: member.id().into(),
-            timeouts: ClassicTimeouts { session_ms: classic.session_timeout_ms, sync_ms: None },
+            timeouts: ClassicTimeouts {
+                session_timeout_ms: classic.session_timeout_ms,
+                sync_timeout_ms: None,
+            },
             response: ClassicResponse::Sync(Ok(response)),
         })
     }

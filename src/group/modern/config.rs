@@ -5,7 +5,7 @@ use core::fmt;
 
 use crate::group::config_error::GroupConfigError;
 
-/// A config, with the bounds for a group's override.
+/// A broker config's value, with the minimum and maximum for a group's override.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::group) struct Bounded {
     pub(in crate::group) value: i32,

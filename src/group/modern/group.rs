@@ -147,7 +147,7 @@ impl<K: GroupType> Member<K> {
         self.assignment().epoch() == STATIC_LEAVE_EPOCH
     }
 
-    /// A target assignment alone does not make a member.
+    /// Whether this is a member. An id with only a target assignment record is not.
     const fn is_member(&self) -> bool {
         self.has_metadata || self.current.is_some()
     }
@@ -169,7 +169,7 @@ impl<K: GroupType> Member<K> {
 pub(in crate::group) struct ModernGroup<K: GroupType> {
     /// The group epoch and metadata hash, set by a [record](GroupType::Record) of the group type.
     pub(in crate::group) metadata: GroupMetadata,
-    /// The state of the group type: of a consumer group or of a streams group.
+    /// The type-specific state: of a consumer group or of a streams group.
     pub(in crate::group) typed: K,
     /// When the last member left, or when the group was loaded empty. Not persisted.
     pub(in crate::group) empty_since: Option<Timestamp>,
@@ -183,7 +183,7 @@ pub(in crate::group) struct ModernGroup<K: GroupType> {
     /// The count of `Stable` members per member epoch.
     stable_by_epoch: Counts<i32>,
     /// How many static members have left temporarily.
-    pub(in crate::group) temporarily_left: usize,
+    pub(in crate::group) temporarily_left_count: usize,
     /// The [heap size](Member::bytes) of the members and of their metadata.
     member_bytes: usize,
 }
@@ -211,7 +211,7 @@ impl<K: GroupType> ModernGroup<K> {
             sorted_keys: Vec::new(),
             instances: BTreeMap::new(),
             stable_by_epoch: Counts::default(),
-            temporarily_left: 0,
+            temporarily_left_count: 0,
             member_bytes: 0,
         }
     }
@@ -310,7 +310,8 @@ impl<K: GroupType> ModernGroup<K> {
         self.len() > DEBUG_CHECK_MAX_MEMBERS
             || members().filter(|it| it.is_member()).count() == self.len()
                 && members().map(Member::id).is_sorted()
-                && members().filter(|it| it.has_left_temporarily()).count() == self.temporarily_left
+                && members().filter(|it| it.has_left_temporarily()).count()
+                    == self.temporarily_left_count
                 && reconciled() == self.stable_by_epoch.count(&epoch) as usize
                 && self.instances.iter().all(|(id, key)| is_owner((id, key)))
                 && K::is_consistent(self)
@@ -322,10 +323,11 @@ impl<K: GroupType> ModernGroup<K> {
         match change {
             Change::Group(record) => Some(UndoEntry::Group(K::apply(self, record))),
             Change::TargetMetadata(change) => {
-                let former = UndoEntry::TargetMetadata(self.assignment_epoch, self.assignment_time);
+                let previous =
+                    UndoEntry::TargetMetadata(self.assignment_epoch, self.assignment_time);
                 (self.assignment_epoch, self.assignment_time) =
                     change.unwrap_or_else(|| (FIRST_EPOCH, Timestamp::default()));
-                Some(former)
+                Some(previous)
             }
             Change::Metadata(id, metadata) => {
                 self.change_member(id, |_| MemberField::Metadata(metadata))
@@ -344,8 +346,8 @@ impl<K: GroupType> ModernGroup<K> {
     }
 
     /// Rolls back the latest change.
-    pub(super) fn roll_back(&mut self, former: UndoEntry<K>) {
-        match former {
+    pub(super) fn roll_back(&mut self, previous: UndoEntry<K>) {
+        match previous {
             UndoEntry::Group(record) => _ = K::apply(self, record),
             UndoEntry::TargetMetadata(epoch, time) => {
                 (self.assignment_epoch, self.assignment_time) = (epoch, time);
@@ -385,28 +387,28 @@ impl<K: GroupType> ModernGroup<K> {
             self.replace_field(key, field);
             return Some(UndoEntry::MemberAdded(key));
         };
-        let former = self.replace_field(key, change(self.member(key)?))?;
+        let previous = self.replace_field(key, change(self.member(key)?))?;
         if self.member(key).is_some_and(|it| it.is_member() || it.target.is_some()) {
-            return Some(UndoEntry::Member(key, former));
+            return Some(UndoEntry::Member(key, previous));
         }
         let member = self.members.remove(key.0)?;
         self.member_bytes -= Member::<K>::bytes(id);
-        Some(UndoEntry::MemberRemoved(key, Box::new(member), former))
+        Some(UndoEntry::MemberRemoved(key, Box::new(member), previous))
     }
 
-    /// Replaces a field of a member, updates the indexes, and returns the former value.
+    /// Replaces a field of a member, updates the indexes, and returns the previous value.
     fn replace_field(&mut self, key: MemberKey, field: MemberField<K>) -> Option<MemberField<K>> {
         let member = self.members.get_mut(key.0)?;
         let before = member.counts();
-        let former = match field {
+        let previous = match field {
             MemberField::Metadata(metadata) => {
                 let had_metadata = mem::replace(&mut member.has_metadata, metadata.is_some());
                 let metadata = metadata.map_or_else(K::Metadata::blank, |metadata| *metadata);
-                let former = mem::replace(&mut member.metadata, metadata);
+                let previous = mem::replace(&mut member.metadata, metadata);
                 self.member_bytes =
-                    self.member_bytes + member.metadata.heap_size() - former.heap_size();
+                    self.member_bytes + member.metadata.heap_size() - previous.heap_size();
                 let instance_id = member.metadata.instance_id();
-                if let Some(id) = former.instance_id().filter(|&id| Some(id) != instance_id)
+                if let Some(id) = previous.instance_id().filter(|&id| Some(id) != instance_id)
                     && self.instances.get(id) == Some(&key)
                 {
                     self.instances.remove(id);
@@ -416,45 +418,45 @@ impl<K: GroupType> ModernGroup<K> {
                 if let Some(id) = instance_id.filter(|&id| self.instances.get(id) != Some(&key)) {
                     self.instances.insert(id.into(), key);
                 }
-                self.typed.metadata_changed(member, &former);
-                MemberField::Metadata(had_metadata.then(|| Box::new(former)))
+                self.typed.metadata_changed(member, &previous);
+                MemberField::Metadata(had_metadata.then(|| Box::new(previous)))
             }
             MemberField::Target(target) => {
-                let former = mem::replace(&mut member.target, target);
-                self.typed.target_changed(member, former.as_ref());
-                MemberField::Target(former)
+                let previous = mem::replace(&mut member.target, target);
+                self.typed.target_changed(member, previous.as_ref());
+                MemberField::Target(previous)
             }
             MemberField::Assignment(current) => {
-                let former = mem::replace(&mut member.current, current);
-                let assignment = AssignmentState::or_blank(former.as_ref());
+                let previous = mem::replace(&mut member.current, current);
+                let assignment = AssignmentState::or_blank(previous.as_ref());
                 self.typed.assignment_changed(member, assignment);
-                MemberField::Assignment(former)
+                MemberField::Assignment(previous)
             }
         };
         self.recount_member(key, before);
-        Some(former)
+        Some(previous)
     }
 
-    /// Updates the counts and the order for a member that has changed.
+    /// Updates the counts and `sorted_keys` for a member that has changed.
     fn recount_member(&mut self, key: MemberKey, before: MemberCounts) {
         let Some(member) = self.members.get(key.0) else {
             return debug_assert!(false, "the member has just changed");
         };
-        let now = member.counts();
-        if let Some(epoch) = now.stable_epoch {
+        let after = member.counts();
+        if let Some(epoch) = after.stable_epoch {
             self.stable_by_epoch.add(epoch);
         }
         if let Some(epoch) = before.stable_epoch {
             self.stable_by_epoch.remove(&epoch);
         }
-        self.temporarily_left += usize::from(now.has_left_temporarily);
-        self.temporarily_left -= usize::from(before.has_left_temporarily);
-        if before.is_member == now.is_member {
+        self.temporarily_left_count += usize::from(after.has_left_temporarily);
+        self.temporarily_left_count -= usize::from(before.has_left_temporarily);
+        if before.is_member == after.is_member {
             return;
         }
         let id_of = |key: MemberKey| self.members.get(key.0).map_or("", Member::id);
         let index = self.sorted_keys.partition_point(|&other| id_of(other) < member.id());
-        if now.is_member {
+        if after.is_member {
             self.sorted_keys.insert(index, key);
         } else if index < self.sorted_keys.len() {
             self.sorted_keys.remove(index);

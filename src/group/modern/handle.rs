@@ -36,7 +36,7 @@ pub(in crate::group) struct ModernGroupMut<'c, K: GroupType> {
     pub(in crate::group) subscriptions: &'c mut Subscriptions,
     pub(in crate::group) stats: &'c mut GroupStats,
     /// Groups that may have lost their last member.
-    pub(in crate::group) emptied: &'c mut Vec<GroupKey>,
+    pub(in crate::group) emptied_groups: &'c mut Vec<GroupKey>,
     /// The coordinator's quota, excluding this group's members and memory.
     pub(in crate::group) quota_of_others: Quota,
     pub(in crate::group) image: &'c dyn MetadataImage,
@@ -53,7 +53,7 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
             self.journal.push_undo(ModernUndo { group: self.key, entry, state });
         }
         if had_members && self.group.is_empty() {
-            self.emptied.push(self.key);
+            self.emptied_groups.push(self.key);
         }
     }
 
@@ -167,12 +167,12 @@ impl Backoff {
     }
 
     /// Ends the back-off of assignments. Returns whether one was running.
-    pub(in crate::group) fn end_for_rebalance(&mut self, now: Monotonic) -> bool {
+    pub(in crate::group) fn clear_rebalance(&mut self, now: Monotonic) -> bool {
         self.rebalance.take().is_some_and(|(until, _)| now < until)
     }
 
     /// Ends the back-off of regex resolution. Returns whether one was running.
-    pub(in crate::group) fn end_for_resolution(&mut self, now: Monotonic) -> bool {
+    pub(in crate::group) fn clear_resolution(&mut self, now: Monotonic) -> bool {
         self.resolution.take().is_some_and(|until| now < until)
     }
 

@@ -207,26 +207,26 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
     /// `Limit`, if the new member id is longer and exceeds the quota. Nothing changed.
     pub(in crate::group) fn replace_member(
         &mut self,
-        former: MemberKey,
+        old_key: MemberKey,
         member_id: &str,
         displaced: impl FnOnce(&mut Self, &K::Metadata),
     ) -> Result<bool, ModernError> {
-        let member = self.group.member(former).ok_or(ModernError::UnknownMember)?;
+        let member = self.group.member(old_key).ok_or(ModernError::UnknownMember)?;
         let growth = Usage::bytes(member_id.len().saturating_sub(member.id().len()));
         self.quota().check(growth).map_err(ModernError::Limit)?;
-        let former_id = Box::<str>::from(member.id());
+        let old_id = Box::<str>::from(member.id());
         let metadata = member.metadata().clone();
         let target = member.target_record().cloned().unwrap_or_default();
         let assignment = member.assignment().for_replacement();
-        info!(group = self.id, member = member_id, former = &*former_id, "static member replaced");
-        let other = self.group.find(member_id).filter(|&other| other != former);
+        info!(group = self.id, member = member_id, former = &*old_id, "static member replaced");
+        let other = self.group.find(member_id).filter(|&other| other != old_key);
         if let Some(other) = other.and_then(|other| self.group.member(other)) {
             let metadata = other.metadata().clone();
             // Its timers are kept in the undo entry, so a rollback restores them.
             self.delete_member(member_id);
             displaced(self, &metadata);
         }
-        self.delete_member(&former_id);
+        self.delete_member(&old_id);
         self.write(Change::Metadata(member_id, Some(Box::new(metadata))));
         self.write(Change::Target(member_id, Some(target)));
         self.write(Change::Assignment(member_id, Some(assignment)));

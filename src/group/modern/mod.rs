@@ -67,8 +67,8 @@ pub(super) trait GroupType: Clone + fmt::Debug + HeapSize {
     /// Whether the indexes agree with a recount of the members. It must not allocate.
     fn is_consistent(group: &ModernGroup<Self>) -> bool;
 
-    /// The classic members that have a join timer, although they do not have to rejoin.
-    fn needless_join_timers(_: &ModernGroup<Self>) -> Vec<MemberKey> {
+    /// The classic members that have a join timer, although they no longer have to rejoin.
+    fn stale_join_timers(_: &ModernGroup<Self>) -> Vec<MemberKey> {
         Vec::new()
     }
 

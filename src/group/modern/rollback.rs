@@ -65,9 +65,9 @@ impl<K: GroupType> ModernGroup<K> {
         changes: impl Iterator<Item = &'a ModernUndo<K>>,
     ) -> Option<(i32, bool)> {
         let mut key = self.members.find(id).map(MemberKey);
-        let now = key.and_then(|key| self.member(key));
-        let mut metadata = now.filter(|member| member.has_metadata).map(Member::metadata);
-        let mut current = now.and_then(|member| member.current.as_ref());
+        let latest = key.and_then(|key| self.member(key));
+        let mut metadata = latest.filter(|member| member.has_metadata).map(Member::metadata);
+        let mut current = latest.and_then(|member| member.current.as_ref());
         for undo in changes {
             let field = match &undo.entry {
                 UndoEntry::MemberAdded(new) if key == Some(*new) => {
@@ -82,8 +82,8 @@ impl<K: GroupType> ModernGroup<K> {
                 _ => continue,
             };
             match field {
-                MemberField::Metadata(former) => metadata = former.as_deref(),
-                MemberField::Assignment(former) => current = former.as_ref(),
+                MemberField::Metadata(previous) => metadata = previous.as_deref(),
+                MemberField::Assignment(previous) => current = previous.as_ref(),
                 MemberField::Target(_) => {}
             }
         }

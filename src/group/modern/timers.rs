@@ -1,6 +1,6 @@
 //! The timers of the members of consumer and streams groups. Only this file sets them.
 //!
-//! | timer | runs | follows from |
+//! | timer | runs | derived from |
 //! | --- | --- | --- |
 //! | session | always | the member's existence |
 //! | rebalance | while the member revokes partitions or tasks | its current assignment |
@@ -8,7 +8,7 @@
 //! | sync | until a classic member sends `SyncGroup` | a `JoinGroup` response |
 //!
 //! `sync_timers` derives the first two from the records. No record has the responses that a classic
-//! member received, so a rollback keeps the other two, except a join timer that lost its reason.
+//! member received, so a rollback keeps the other two, except a join timer that became stale.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -39,15 +39,15 @@ pub(in crate::group) struct FiredTimer {
 /// The timeouts that start when a classic member receives a response, in milliseconds.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::group) struct ClassicTimeouts {
-    pub(in crate::group) session_ms: i32,
+    pub(in crate::group) session_timeout_ms: i32,
     /// The timeout for the `SyncGroup` that follows a `JoinGroup` response.
-    pub(in crate::group) sync_ms: Option<i32>,
+    pub(in crate::group) sync_timeout_ms: Option<i32>,
 }
 
 impl ClassicTimeouts {
     /// The timer that the response cancels.
-    pub(in crate::group) const fn ended(self) -> TimeoutKind {
-        if self.sync_ms.is_some() { TimeoutKind::Join } else { TimeoutKind::Sync }
+    pub(in crate::group) const fn cancelled_timeout(self) -> TimeoutKind {
+        if self.sync_timeout_ms.is_some() { TimeoutKind::Join } else { TimeoutKind::Sync }
     }
 }
 
@@ -153,7 +153,7 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
         for key in members {
             self.sync_timers(key);
         }
-        for key in K::needless_join_timers(self.group) {
+        for key in K::stale_join_timers(self.group) {
             self.cancel_timer(key, TimeoutKind::Join);
         }
     }
@@ -174,10 +174,14 @@ impl<K: GroupType> ModernGroupMut<'_, K> {
     }
 
     /// Updates the timers of a classic member that receives a `JoinGroup` or `SyncGroup` response.
-    pub(in crate::group) fn classic_response_sent(&mut self, key: MemberKey, it: ClassicTimeouts) {
-        self.cancel_timer(key, it.ended());
-        self.set_timer(key, TimeoutKind::Session, it.session_ms);
-        if let Some(ms) = it.sync_ms {
+    pub(in crate::group) fn classic_response_sent(
+        &mut self,
+        key: MemberKey,
+        timeouts: ClassicTimeouts,
+    ) {
+        self.cancel_timer(key, timeouts.cancelled_timeout());
+        self.set_timer(key, TimeoutKind::Session, timeouts.session_timeout_ms);
+        if let Some(ms) = timeouts.sync_timeout_ms {
             self.set_timer(key, TimeoutKind::Sync, ms);
         }
     }
@@ -340,7 +344,7 @@ impl MemberTimers {
         }
     }
 
-    /// Takes over the session and rebalance timers of another member with the same id.
+    /// Takes over the session and rebalance timers of a later member with the same id.
     fn inherit(&mut self, last: &Self, timers: &mut Timers<TimerKey>) {
         let classic = self.classic.clone();
         self.cancel(timers);
