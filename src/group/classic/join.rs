@@ -102,12 +102,11 @@ impl ClassicGroupMut<'_> {
             let prefix = join.instance_id.unwrap_or(join.client_id);
             let id: Arc<str> = format!("{prefix}-{}", random_uuid(random)).into();
             // Only a random source that repeats itself generates a duplicate id.
-            return match self.group.members.find(&id) {
-                None => Ok(self.join_without_id(id, request, join)),
-                Some(_) => {
-                    Err(ClassicGroupError::Coordinator { code: ErrorCode::CoordinatorNotAvailable })
-                }
-            };
+            if self.group.members.find(&id).is_some() {
+                let code = ErrorCode::CoordinatorNotAvailable;
+                return Err(ClassicGroupError::Coordinator { code });
+            }
+            return Ok(self.join_without_id(id, request, join));
         }
         let pending = key.and_then(|key| self.group.members.slot(key));
         if let Some(slot) = pending.filter(|slot| slot.member.is_none()) {
@@ -157,7 +156,7 @@ impl ClassicGroupMut<'_> {
         join: &JoinGroup<'_>,
     ) -> Option<ClassicEvent> {
         if let Some(key) = join.instance_id.and_then(|it| self.group.members.find_instance(it)) {
-            return Some(self.rejoin_static_member(key, id, request, join));
+            return self.rejoin_static_member(key, id, request, join);
         }
         if join.instance_id.is_some() || join.version < MEMBER_ID_REQUIRED_VERSION {
             return Some(self.add_member(&id, request, join));
@@ -275,20 +274,15 @@ impl ClassicGroupMut<'_> {
         id: Arc<str>,
         request: RequestId,
         join: &JoinGroup<'_>,
-    ) -> ClassicEvent {
-        let members = &self.group.members;
-        let old_leader = self.group.leader_id();
-        let old_id = members.slot(key).map_or_else(|| id.clone(), |slot| slot.id.clone());
-        let session_timeout_ms = members.slot(key).map_or(0, |slot| slot.session_timeout_ms);
-        let member = members.member(key);
-        let old_timeouts = (session_timeout_ms, member.map_or(0, |it| it.rebalance_timeout_ms));
-        let old_protocols = member.map(|member| member.protocols.clone()).unwrap_or_default();
+    ) -> Option<ClassicEvent> {
+        let (slot, member) = (self.group.members.slot(key)?, self.group.members.member(key)?);
+        let (old_id, old_leader) = (slot.id.clone(), self.group.leader_id());
+        let old_timeouts = (slot.session_timeout_ms, member.rebalance_timeout_ms);
+        let old_protocols = member.protocols.clone();
         let (group, instance) = (self.id, join.instance_id);
         info!(group, instance, member = &*id, fenced = &*old_id, "a static member has rejoined");
-        let key = self.replace_static_member(key, &id).unwrap_or(key);
-        if let Some(member) = self.group.members.member_mut(key) {
-            member.is_new = false;
-        }
+        let key = self.replace_static_member(key, &id)?;
+        self.group.members.member_mut(key)?.is_new = false;
         self.update_member(key, request, join);
         if let Some(downgrade) = &mut self.group.downgrade {
             downgrade.has_new_static_id = true;
@@ -298,7 +292,7 @@ impl ClassicGroupMut<'_> {
             || self.group.rejoin_needs_rebalance(key, &old_protocols)
         {
             self.rebalance_or_complete("a static member has rejoined, and needs a new assignment");
-            return ClassicEvent::Awaiting { key, request };
+            return Some(ClassicEvent::Awaiting { key, request });
         }
         self.write_group();
         let can_skip_assignment = join.version >= SKIP_ASSIGNMENT_VERSION;
@@ -312,7 +306,7 @@ impl ClassicGroupMut<'_> {
             old_leader,
             can_skip_assignment,
         };
-        ClassicEvent::Rejoined(Box::new(rejoin))
+        Some(ClassicEvent::Rejoined(Box::new(rejoin)))
     }
 
     /// Completes a static member's rejoin, once its record is committed or the write has failed.

@@ -527,11 +527,8 @@ pub fn validate_member(
     owner: Option<&str>,
     is_member: bool,
 ) -> Result<(), ClassicGroupError> {
-    if instance_id.is_some() {
-        let owner = owner.ok_or(ClassicGroupError::UnknownMember)?;
-        if owner != member_id {
-            return Err(ClassicGroupError::FencedInstance);
-        }
+    if instance_id.is_some() && owner.ok_or(ClassicGroupError::UnknownMember)? != member_id {
+        return Err(ClassicGroupError::FencedInstance);
     }
     if is_member { Ok(()) } else { Err(ClassicGroupError::UnknownMember) }
 }

@@ -253,8 +253,7 @@ impl ClassicGroup {
         if !self.has_protocol_type(CONSUMER) {
             return None;
         }
-        let protocol = self.protocol.as_deref().filter(|_| !self.members.is_empty());
-        let Some(protocol) = protocol else { return Some(topics) };
+        let Some(protocol) = self.protocol.as_deref() else { return Some(topics) };
         let mut last: &[u8] = &[];
         for (_, _, member) in self.members.iter() {
             let subscription = member.metadata(protocol).map_or(&[][..], Bytes::as_ref);

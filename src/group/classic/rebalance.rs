@@ -280,17 +280,12 @@ impl ClassicGroupMut<'_> {
     }
 
     pub(in crate::group) fn leave(&mut self, leave: &LeaveGroup<'_>) -> Vec<LeaveAnswer> {
-        let mut has_left = false;
         let responses = leave.members.iter().map(|member| {
-            let result = self.find_leaving(member);
-            if let Ok(key) = result {
-                has_left = true;
-                self.remove_member(key, "LeaveGroup");
-            }
-            member.response(result.map(drop))
+            let found = self.find_leaving(member);
+            member.response(found.map(|key| self.remove_member(key, "LeaveGroup")))
         });
-        let responses = responses.collect();
-        if has_left && !self.group.is_empty() {
+        let responses: Vec<_> = responses.collect();
+        if responses.iter().any(|it| it.result.is_ok()) && !self.group.is_empty() {
             self.rebalance_or_complete("a member has left");
         }
         responses
@@ -303,11 +298,8 @@ impl ClassicGroupMut<'_> {
             return key.ok_or(ClassicGroupError::UnknownMember);
         }
         // For a pending member id, the instance id is ignored.
-        let pending = members.find(leaving.member_id);
-        match pending.filter(|&key| members.member(key).is_none()) {
-            Some(key) => Ok(key),
-            None => members.validate(leaving.member_id, leaving.instance_id),
-        }
+        let pending = members.find(leaving.member_id).filter(|&key| members.member(key).is_none());
+        pending.map_or_else(|| members.validate(leaving.member_id, leaving.instance_id), Ok)
     }
 
     /// Handles the session timeout of a member or of a pending member id.

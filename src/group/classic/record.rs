@@ -186,11 +186,8 @@ impl ClassicGroup {
         max: usize,
     ) -> Result<(), GroupLimit> {
         let Some(assignment) = self.oversized_assignment_bytes else { return Ok(()) };
-        let is_new = match self.find_joining_member(join) {
-            Some(key) => self.members.member(key).is_none(),
-            None => join.member_id.is_empty(),
-        };
-        if !is_new {
+        let is_pending = |key| self.members.member(key).is_none();
+        if !self.find_joining_member(join).map_or(join.member_id.is_empty(), is_pending) {
             return Ok(());
         }
         let selected = join.protocols.iter().find(|it| Some(it.name) == self.protocol.as_deref());

@@ -3,6 +3,7 @@
 use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
+use core::cmp::Reverse;
 
 use super::group::ConsumerGroup;
 use crate::group::assignor::{Assignor, RangeAssignor, UniformAssignor};
@@ -76,14 +77,11 @@ impl ConsumerConfig {
     }
 
     pub(super) fn preferred_assignor_index(&self, group: &ConsumerGroup) -> Option<usize> {
-        let (mut max_votes, mut preferred) = (0, (!self.assignors.is_empty()).then_some(0));
-        for (name, votes) in group.typed.votes.iter() {
-            let index = self.assignors.iter().position(|known| known.name == *name);
-            if index.is_some() && votes > max_votes {
-                (max_votes, preferred) = (votes, index);
-            }
-        }
-        preferred
+        let configured = group.typed.votes.iter().filter_map(|(name, votes)| {
+            Some((self.assignors.iter().position(|known| known.name == *name)?, votes))
+        });
+        let winner = configured.min_by_key(|&(_, votes)| Reverse(votes)).map(|(index, _)| index);
+        winner.or_else(|| (!self.assignors.is_empty()).then_some(0))
     }
 }
 

@@ -466,10 +466,8 @@ impl ConsumerGroup {
         member: &MemberMetadata,
         topic: &str,
     ) -> bool {
-        let is_in = |topics: &[TopicName]| {
-            let order = |name: &TopicName| compare_names(name, topic);
-            topics.binary_search_by(order).is_ok()
-        };
+        let is_in =
+            |topics: &[TopicName]| topics.binary_search_by(|it| compare_names(it, topic)).is_ok();
         is_in(&member.topics) || self.regex_topics(member).is_some_and(is_in)
     }
 

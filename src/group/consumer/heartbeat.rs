@@ -10,7 +10,7 @@ use super::group::{
     ConsumerGroup, ConsumerGroupMut, ConsumerMember, ConsumerRecord, MemberMetadata,
     PARTITION_BYTES,
 };
-use super::reconcile::{MemberTarget, OwnedReport, may_still_own, reconcile};
+use super::reconcile::{MemberTarget, OwnedReport, find_owned, may_still_own, reconcile};
 use super::records::sorted_topics;
 use super::request::{ConsumerGroupError, ConsumerHeartbeat, ConsumerHeartbeatAnswer};
 use crate::codec::SHORT_STRING_MAX;
@@ -362,15 +362,12 @@ impl ConsumerGroup {
     pub(in crate::group) fn must_rejoin(&self, key: MemberKey) -> bool {
         let Some(member) = self.member(key) else { return false };
         let assignment = member.assignment();
-        let is_assigned = |partition| {
-            assignment.assigned.binary_search_by(|owned| owned.partition.cmp(partition)).is_ok()
-        };
+        let is_missing = |&it: &_| find_owned(&assignment.assigned, it).is_none();
         match assignment.state {
             _ if assignment.epoch < self.assignment_epoch() => true,
             MemberState::Unrevoked => true,
             MemberState::Unreleased => {
-                let mut missing = member.target().iter().filter(|it| !is_assigned(it));
-                missing.all(|&partition| self.is_unowned(partition))
+                member.target().iter().copied().filter(is_missing).all(|it| self.is_unowned(it))
             }
             MemberState::Stable | MemberState::Unknown => false,
         }
@@ -391,8 +388,8 @@ impl MemberMetadata {
 
     /// The metadata after this request; `None` if it is unchanged.
     fn updated(&self, heartbeat: &ConsumerHeartbeat<'_>) -> Option<Self> {
-        let ConsumerHeartbeat { instance_id, rack_id, assignor, rebalance_timeout_ms, .. } =
-            *heartbeat;
+        let ConsumerHeartbeat { instance_id, rack_id, assignor, .. } = *heartbeat;
+        let timeout_ms = Some(heartbeat.rebalance_timeout_ms).filter(|&ms| ms != -1);
         let expression = heartbeat.expression.map(|expression| expression.text);
         let topics = heartbeat.topics.filter(|topics| topics_differ(&self.topics, topics));
         let is_same = topics.is_none()
@@ -401,7 +398,7 @@ impl MemberMetadata {
             && self.classic.is_none()
             && !differs(self.instance_id.as_deref(), instance_id)
             && !differs(self.rack_id.as_deref(), rack_id)
-            && [-1, self.rebalance_timeout_ms].contains(&rebalance_timeout_ms)
+            && timeout_ms.is_none_or(|ms| ms == self.rebalance_timeout_ms)
             && !differs(self.regex.as_deref(), expression)
             && !differs(self.assignor.as_deref(), assignor);
         if is_same {
@@ -417,10 +414,7 @@ impl MemberMetadata {
             client_host: heartbeat.client_host.into(),
             topics: topics.map_or_else(|| self.topics.clone(), sorted_topics),
             regex: string(expression, &self.regex),
-            rebalance_timeout_ms: match rebalance_timeout_ms {
-                -1 => self.rebalance_timeout_ms,
-                timeout => timeout,
-            },
+            rebalance_timeout_ms: timeout_ms.unwrap_or(self.rebalance_timeout_ms),
             assignor: string(assignor, &self.assignor),
             classic: None,
         })

@@ -151,11 +151,8 @@ fn transitions<'a>(
         if let Some(owned) =
             assigned.next_if(|owned| next.is_none_or(|next| owned.partition <= next))
         {
-            let is_in_target = target_partitions.next_if_eq(&owned.partition).is_some();
-            return Some((
-                owned,
-                if is_in_target { Transition::Kept } else { Transition::Revoked },
-            ));
+            let kept = target_partitions.next_if_eq(&owned.partition);
+            return Some((owned, kept.map_or(Transition::Revoked, |_| Transition::Kept)));
         }
         let partition = target_partitions.next()?;
         let transition =

@@ -5,7 +5,7 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use tracing::warn;
 
-use super::group::{ConsumerGroupMut, ConsumerRecord, ResolvedRegex};
+use super::group::{ConsumerContext, ConsumerGroupMut, ConsumerRecord, ResolvedRegex};
 use super::records::sorted_topics;
 use super::request::ConsumerGroupError;
 use crate::group::modern::Change;
@@ -82,19 +82,16 @@ impl ConsumerGroupMut<'_> {
         if !self.backoff.may_resolve(self.now) {
             return false;
         }
-        let is_running = self.context.resolutions.running.contains(self.id);
+        let ConsumerContext { config, resolutions, resolver, .. } = &mut self.context;
+        let is_running = resolutions.running.contains(self.id);
         let regexes = GroupRegexes { subscribed, is_running, ..before };
-        if !self.context.config.regex_refresh.is_due(
-            regexes,
-            self.context.resolutions.new_topics,
-            self.time,
-        ) {
+        if !config.regex_refresh.is_due(regexes, resolutions.new_topics, self.time) {
             return false;
         }
         let used = self.group.regex_entries().filter(|(_, regex)| regex.subscribers > 0);
         let regexes = used.map(|(regex, _)| regex.into()).collect();
-        self.context.resolutions.running.insert(self.id.into());
-        self.context.resolver.resolve(request, self.id.into(), regexes);
+        resolutions.running.insert(self.id.into());
+        resolver.resolve(request, self.id.into(), regexes);
         self.backoff.take_failed_resolution()
     }
 

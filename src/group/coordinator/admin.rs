@@ -158,8 +158,7 @@ impl GroupCoordinator {
     }
 
     fn may_delete(&self, group_id: &str) -> Result<(), DeleteGroupError> {
-        let (_, group) = self.groups.find(group_id).ok_or(DeleteGroupError::NoSuchGroup)?;
-        match &group.kind {
+        match self.groups.find(group_id).ok_or(DeleteGroupError::NoSuchGroup)?.1 {
             Kind::Classic(classic) if classic.is_empty() => Ok(()),
             Kind::Consumer(consumer) if consumer.is_empty() => Ok(()),
             Kind::Streams(streams) if streams.is_empty() => {

@@ -13,7 +13,7 @@ use crate::error_code::ErrorCode;
 use crate::group::classic::{
     Awaiting, ClassicEvent, ClassicGroup, ClassicGroupError, ClassicGroupMut, ClassicGroupView,
     ClassicResponse, ClassicRuntime, Heartbeat, JoinAnswer, JoinGroup, LeaveAnswer, LeaveGroup,
-    SKIP_ASSIGNMENT_VERSION, SyncGroup, check_first_protocols,
+    SyncGroup, check_first_protocols,
 };
 use crate::group::consumer::{Consumer, ConsumerGroupError};
 use crate::group::migration::{ClassicMemberResponse, JoinOutcome, Upgrade};
@@ -104,7 +104,7 @@ impl GroupCoordinator {
         join: &JoinGroup<'_>,
     ) -> Result<(), ClassicGroupError> {
         let max = self.config.offsets.batch_max_bytes;
-        let checked = match key.and_then(|key| self.groups.get(key)).map(|group| &group.kind) {
+        let checked = match key.and_then(|key| self.groups.kind(key)) {
             Some(Kind::Classic(group)) => group
                 .check_record_size(join, max)
                 .and_then(|()| self.quota().check(group.join_growth(join))),
@@ -123,7 +123,7 @@ impl GroupCoordinator {
         join: &JoinGroup<'_>,
         env: &GroupEnv<'_>,
     ) -> Result<GroupKey, ClassicGroupError> {
-        let kind = found.and_then(|key| self.groups.get(key)).map(|group| &group.kind);
+        let kind = found.and_then(|key| self.groups.kind(key));
         if matches!(kind, Some(Kind::Unsupported(it)) if it.is_share() || !it.is_empty())
             || matches!(kind, Some(Kind::Streams(it)) if !it.is_empty())
         {
@@ -190,19 +190,16 @@ impl GroupCoordinator {
         env: &mut GroupEnv<'_>,
     ) {
         let result = self.look_up(heartbeat.group_id).and_then(|lookup| match lookup {
-            GroupLookup::Classic(key) => {
-                self.classic_with(GroupTable::get_mut_for_timers, key, env)?.heartbeat(heartbeat)
-            }
+            GroupLookup::Classic(key) => self
+                .classic_with(GroupTable::get_mut_for_timers, key, None, env)?
+                .heartbeat(heartbeat),
             GroupLookup::Consumer(key) => self.handle_classic_heartbeat(key, heartbeat, env),
             GroupLookup::Other(_) => Err(ClassicGroupError::UnknownMember),
         });
-        let response = GroupResponse::Heartbeat(match result {
-            // Report success, so that members do not rejoin while the partition is loading.
-            Err(ClassicGroupError::Coordinator { code: ErrorCode::CoordinatorLoadInProgress }) => {
-                Ok(())
-            }
-            result => result,
-        });
+        // Report success, so that members do not rejoin while the partition is loading.
+        let loading =
+            Err(ClassicGroupError::Coordinator { code: ErrorCode::CoordinatorLoadInProgress });
+        let response = GroupResponse::Heartbeat(if result == loading { Ok(()) } else { result });
         if matches!(result, Ok(()) | Err(ClassicGroupError::Rebalancing)) {
             self.respond_when_committed(request, response, env);
         } else {
@@ -253,7 +250,7 @@ impl GroupCoordinator {
             return Err(ClassicGroupError::NoGroupId);
         }
         self.runtime.check_available().map_err(|code| ClassicGroupError::Coordinator { code })?;
-        Ok(match self.groups.find(group_id).map(|(key, group)| (key, &group.kind)) {
+        Ok(match self.groups.find(group_id) {
             Some((key, Kind::Classic(_))) => GroupLookup::Classic(key),
             Some((key, Kind::Consumer(group))) if !group.is_empty() => GroupLookup::Consumer(key),
             found => GroupLookup::Other(found.map(|(key, _)| key)),
@@ -266,37 +263,30 @@ impl GroupCoordinator {
         key: GroupKey,
         env: &GroupEnv<'_>,
     ) -> Result<ClassicGroupMut<'_>, ClassicGroupError> {
-        self.classic_with(GroupTable::get_mut, key, env)
+        self.classic_with(GroupTable::get_mut, key, None, env)
     }
 
+    /// With a `serial`, borrows only that group, even if its creation was just rolled back.
     fn classic_with(
         &mut self,
         get_mut: GroupGetter,
         key: GroupKey,
+        serial: Option<u64>,
         env: &GroupEnv<'_>,
     ) -> Result<ClassicGroupMut<'_>, ClassicGroupError> {
-        let unknown = ClassicGroupError::UnknownMember;
-        let serial = self.groups.get(key).ok_or(unknown)?.serial;
-        self.classic_by_identity(get_mut, GroupIdentity { key, serial }, env).ok_or(unknown)
-    }
-
-    /// Borrows the classic group with this identity, even if its creation was just rolled back.
-    fn classic_by_identity(
-        &mut self,
-        get_mut: GroupGetter,
-        identity: GroupIdentity,
-        env: &GroupEnv<'_>,
-    ) -> Option<ClassicGroupMut<'_>> {
-        let GroupIdentity { key, serial } = identity;
-        let live = get_mut(&mut self.groups, key).filter(|group| group.serial == serial);
+        let live = get_mut(&mut self.groups, key)
+            .filter(|group| serial.is_none_or(|it| it == group.serial));
         // Rollbacks go newest first, so `rolled_back_groups` is sorted by descending serial.
         let group = live.or_else(|| {
+            let serial = serial?;
             let index = self.rolled_back_groups.binary_search_by(|group| serial.cmp(&group.serial));
             self.rolled_back_groups.get_mut(index.ok()?)
         });
-        let Some(Group { id, kind: Kind::Classic(group), .. }) = group else { return None };
-        Some(ClassicGroupMut {
-            identity,
+        let Some(Group { id, serial, kind: Kind::Classic(group), .. }) = group else {
+            return Err(ClassicGroupError::UnknownMember);
+        };
+        Ok(ClassicGroupMut {
+            identity: GroupIdentity { key, serial: *serial },
             id,
             group,
             config: &self.config.classic,
@@ -330,9 +320,8 @@ impl GroupCoordinator {
         result: Result<(), WriteFailure>,
         env: &GroupEnv<'_>,
     ) {
-        let Some(mut handle) = self.classic_by_identity(GroupTable::get_mut, group, env) else {
-            return;
-        };
+        let handle = self.classic_with(GroupTable::get_mut, group.key, Some(group.serial), env);
+        let Ok(mut handle) = handle else { return };
         let is_stable = handle.complete_event(event, result);
         self.stats.generations += u64::from(is_stable);
         self.defer_operation(None, env);
@@ -366,14 +355,17 @@ impl GroupCoordinator {
         join: &JoinGroup<'_>,
         env: &mut GroupEnv<'_>,
     ) {
-        let unknown = || (ClassicGroupError::UnknownMember, None);
-        let group = self.modern::<Consumer>(key, env).ok_or_else(unknown);
+        let unknown = ClassicGroupError::UnknownMember;
+        let group = self.modern::<Consumer>(key, env).ok_or(unknown);
         let event = match group.and_then(|mut group| group.join(request, join, env.random)) {
             Ok(JoinOutcome::Respond(event)) => Ok(DeferredEvent::ClassicMember(event)),
             Ok(JoinOutcome::Downgrade(classic, needs_rebalance)) => self
-                .downgrade_on_rejoin(request, key, *classic, needs_rebalance, join, env)
-                .ok_or_else(unknown),
-            Err(error) => Err(error),
+                .downgrade_on_rejoin(request, key, *classic, needs_rebalance, env)
+                .ok_or((unknown, None)),
+            Ok(JoinOutcome::MemberIdRequired(id)) => {
+                Err((ClassicGroupError::MemberIdRequired, Some(id)))
+            }
+            Err(error) => Err((error, None)),
         };
         match event {
             Ok(event) => self.finish_operation(Some(event), env),
@@ -419,7 +411,7 @@ impl GroupCoordinator {
         leave: &LeaveGroup<'_>,
         env: &GroupEnv<'_>,
     ) -> Result<Vec<LeaveAnswer>, ClassicGroupError> {
-        let group = self.groups.get(key).and_then(|group| Consumer::downcast(&group.kind));
+        let group = self.groups.kind(key).and_then(Consumer::downcast);
         let (keys, responses) = group.ok_or(ClassicGroupError::UnknownMember)?.find_leaving(leave);
         if !keys.is_empty() && self.remove_consumers(key, &keys, Removal::LeaveGroup, env).is_err()
         {
@@ -521,12 +513,11 @@ impl GroupCoordinator {
         key: GroupKey,
         classic: ClassicGroup,
         needs_rebalance: bool,
-        join: &JoinGroup<'_>,
         env: &GroupEnv<'_>,
     ) -> Option<DeferredEvent> {
         let mut handle = self.finish_downgrade(key, classic, env)?;
         let leader = handle.group.leader?;
-        if !needs_rebalance && join.version >= SKIP_ASSIGNMENT_VERSION {
+        if !needs_rebalance {
             let mut response = handle.group.join_response(leader, true);
             response.skip_assignment = true;
             return Some(DeferredEvent::Respond(request, GroupResponse::JoinGroup(response)));

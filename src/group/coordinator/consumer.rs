@@ -90,7 +90,7 @@ impl GroupCoordinator {
         env: &GroupEnv<'_>,
     ) -> Result<(GroupKey, bool), ConsumerGroupError> {
         let (id, joins) = (heartbeat.group_id, heartbeat.member_epoch == JOIN_EPOCH);
-        match self.groups.find(id).map(|(key, group)| (key, &group.kind)) {
+        match self.groups.find(id) {
             Some((key, Kind::Consumer(_))) => Ok((key, false)),
             // Deviation: a member whose removal has downgraded its group rejoins, like any other
             // removed member. Kafka responds with `GROUP_ID_NOT_FOUND`, which is fatal.

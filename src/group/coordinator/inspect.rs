@@ -132,14 +132,13 @@ impl InspectGroups<'_> {
         group_id: &str,
         image: &dyn MetadataImage,
     ) -> Option<ConsumerGroupDescription> {
-        let group = Consumer::downcast(&self.0.groups.find(group_id)?.1.kind)?;
+        let group = Consumer::downcast(self.0.groups.find(group_id)?.1)?;
         Some(group.description(&self.0.config.consumer, image))
     }
 
     /// The members of a consumer group, sorted by member id.
     pub fn consumer_members(&self, group_id: &str) -> Vec<InspectedConsumerMember> {
-        let group =
-            self.0.groups.find(group_id).and_then(|(_, group)| Consumer::downcast(&group.kind));
+        let group = self.0.groups.find(group_id).and_then(|(_, kind)| Consumer::downcast(kind));
         let members = group.into_iter().flat_map(ConsumerGroup::members);
         members.map(|(_, member)| InspectedConsumerMember::new(member)).collect()
     }

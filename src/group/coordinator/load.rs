@@ -5,7 +5,7 @@ use alloc::collections::BTreeSet;
 use tracing::warn;
 
 use super::GroupCoordinator;
-use super::table::{Group, Kind, RecordScope, UnsupportedGroup, UnsupportedType};
+use super::table::{Kind, RecordScope, UnsupportedGroup, UnsupportedType};
 use crate::codec::Reader;
 use crate::group::classic::load_classic_group;
 use crate::group::consumer::Consumer;
@@ -112,7 +112,7 @@ impl GroupCoordinator {
         if let Some(record) = record {
             let group = load_classic_group(record, self.config.offsets.hash_seed);
             self.put_group(self.groups.key(id), id, Kind::Classic(group));
-        } else if let Some((key, Group { kind: Kind::Classic(_), .. })) = self.groups.find(id) {
+        } else if let Some((key, Kind::Classic(_))) = self.groups.find(id) {
             self.remove_group(key);
         }
     }

@@ -271,7 +271,7 @@ impl GroupCoordinator {
     }
 
     fn timer_fired(&mut self, timer: TimerKey, env: &mut GroupEnv<'_>) {
-        match (self.groups.get(timer.group()).map(|group| &group.kind), timer) {
+        match (self.groups.kind(timer.group()), timer) {
             (Some(Kind::Classic(_)), _) => self.classic_timed_out(timer, env),
             (
                 Some(Kind::Consumer(_) | Kind::Streams(_)),

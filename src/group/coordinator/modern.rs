@@ -195,7 +195,7 @@ impl GroupCoordinator {
         is_tombstone: bool,
     ) {
         let key = match self.groups.find(id) {
-            Some((key, group)) if K::downcast(&group.kind).is_some() => key,
+            Some((key, kind)) if K::downcast(kind).is_some() => key,
             _ if is_tombstone => return,
             found => self.put_group(found.map(|(key, _)| key), id, self.new_modern::<K>()).0,
         };

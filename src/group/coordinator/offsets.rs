@@ -71,8 +71,7 @@ impl GroupCoordinator {
         let new_group_bytes = Group::new_usage(commit.group_id).bytes;
         let context =
             CommitContext { producer, time: env.time, quota: self.quota(), new_group_bytes };
-        let (key, group) =
-            self.groups.find(commit.group_id).map(|(key, it)| (key, &it.kind)).unzip();
+        let (key, group) = self.groups.find(commit.group_id).unzip();
         let committed = with_view(group, caller.member_id, caller.instance_id, |view| {
             self.runtime.check_offsets_available()?;
             let journal = &mut self.runtime.journal;
@@ -116,7 +115,8 @@ impl GroupCoordinator {
         env: &mut GroupEnv<'_>,
     ) {
         let group = if fetch.require_stable {
-            self.groups.find(fetch.group_id).map(|(_, group)| CommittedGroup::new(group))
+            let key = self.groups.key(fetch.group_id);
+            key.and_then(|key| self.groups.get(key)).map(CommittedGroup::new)
         } else {
             self.committed_group(fetch.group_id)
         };
@@ -162,7 +162,7 @@ impl GroupCoordinator {
         partitions: &[(&str, i32)],
         env: &mut GroupEnv<'_>,
     ) {
-        let group = self.groups.find(group_id).map(|(_, group)| &group.kind);
+        let group = self.groups.find(group_id).map(|(_, kind)| kind);
         let deleted = with_view(group, "", None, |view| {
             self.runtime.check_offsets_available()?;
             self.runtime.journal.delete_partitions(group_id, partitions, view)
@@ -326,8 +326,7 @@ impl GroupCoordinator {
     }
 
     fn expire_group(&mut self, id: Text<'_>, env: &GroupEnv<'_>) {
-        let key = id.as_str().and_then(|id| self.groups.key(id));
-        let group = key.and_then(|key| self.groups.get(key)).map(|it| &it.kind);
+        let (key, group) = id.as_str().and_then(|id| self.groups.find(id)).unzip();
         let may_delete_group = match group {
             Some(Kind::Streams(group)) => !self.per_type.streams.may_hold_description(group),
             // Only a coordinator that supports this group type may delete the group.
@@ -403,16 +402,11 @@ fn with_view<R>(
             with_modern_view(group, member_id, topics, epoch, with)
         }
         Some(Kind::Streams(group)) => {
+            let topics = Topics::Known(&|topic| group.is_subscribed_to(topic));
             let epoch = |member: &_, it: &OffsetToCommit<'_>| {
                 group.task_epoch(member, it.topic, it.partition)
             };
-            with_modern_view(
-                group,
-                member_id,
-                Topics::Known(&|topic| group.is_subscribed_to(topic)),
-                epoch,
-                with,
-            )
+            with_modern_view(group, member_id, topics, epoch, with)
         }
         Some(Kind::Unsupported(group)) if group.is_share() => with(Some(&GroupView::Share)),
         Some(Kind::Unsupported(group)) => {

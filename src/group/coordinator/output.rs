@@ -97,6 +97,8 @@ impl GroupResponse {
         let Err(failure) = result else { return self };
         let code = failure.code();
         let classic = ClassicGroupError::Coordinator { code };
+        let consumer = ConsumerGroupError::Unavailable { code };
+        let streams = StreamsGroupError::Unavailable { code };
         match self {
             Self::JoinGroup(_) => Self::JoinGroup(JoinAnswer::error(classic, None)),
             Self::SyncGroup(_) => Self::SyncGroup(Err(classic)),
@@ -105,18 +107,12 @@ impl GroupResponse {
             Self::ConsumerGroupHeartbeat(_) if failure.is_too_large() => {
                 Self::ConsumerGroupHeartbeat(Err(ConsumerGroupError::TooLarge))
             }
-            Self::ConsumerGroupHeartbeat(_) => {
-                Self::ConsumerGroupHeartbeat(Err(ConsumerGroupError::Unavailable { code }))
-            }
+            Self::ConsumerGroupHeartbeat(_) => Self::ConsumerGroupHeartbeat(Err(consumer)),
             Self::StreamsGroupHeartbeat(_) if failure.is_too_large() => {
                 Self::StreamsGroupHeartbeat(Err(StreamsGroupError::TooLarge))
             }
-            Self::StreamsGroupHeartbeat(_) => {
-                Self::StreamsGroupHeartbeat(Err(StreamsGroupError::Unavailable { code }))
-            }
-            Self::StreamsGroupDescribe(_) => {
-                Self::StreamsGroupDescribe(Err(StreamsGroupError::Unavailable { code }))
-            }
+            Self::StreamsGroupHeartbeat(_) => Self::StreamsGroupHeartbeat(Err(streams)),
+            Self::StreamsGroupDescribe(_) => Self::StreamsGroupDescribe(Err(streams)),
             Self::StreamsGroupTopologyDescriptionUpdate { .. } => {
                 Self::StreamsGroupTopologyDescriptionUpdate { code, message: None }
             }

@@ -121,7 +121,7 @@ impl GroupCoordinator {
         sort_by_key(&mut summaries, |(key, _)| self.groups.get(*key).map(|group| &*group.id));
         let has_new_image = write <= self.last_write_before_image;
         for (key, summary) in summaries {
-            match self.groups.get(key).map(|group| &group.kind) {
+            match self.groups.kind(key) {
                 Some(Kind::Classic(_)) => {
                     _ = self.classic(key, env).map(|mut it| it.restore_sessions());
                 }
@@ -148,8 +148,7 @@ impl GroupCoordinator {
                 Undo::Consumer(undo) => {
                     summary.add(undo);
                     if let UndoEntry::Group(ConsumerRecord::Regex(regex, _)) = &undo.entry {
-                        let group =
-                            self.groups.get(undo.group).and_then(|it| Consumer::downcast(&it.kind));
+                        let group = self.groups.kind(undo.group).and_then(Consumer::downcast);
                         let regex = group.and_then(|group| group.regex_entry(regex));
                         // A regex without a resolution means that the record was a tombstone.
                         summary.is_resolution |= regex.is_some_and(|it| it.resolution.is_some());
@@ -253,8 +252,8 @@ impl GroupCoordinator {
 
     /// Returns the committed state of a group. O(1), and O(uncommitted group changes).
     pub(super) fn committed_group(&self, group_id: &str) -> Option<CommittedGroup<'_>> {
-        let live = self.groups.find(group_id);
-        let mut found = live.map(|(key, group)| (key, CommittedGroup::new(group)));
+        let live = |key| Some((key, CommittedGroup::new(self.groups.get(key)?)));
+        let mut found = self.groups.key(group_id).and_then(live);
         for change in self.runtime.journal.undo_entries().rev() {
             let key = change.group();
             if found.as_ref().is_none_or(|(found, _)| *found == key) {

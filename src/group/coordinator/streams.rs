@@ -160,7 +160,7 @@ impl GroupCoordinator {
             // Even a retried join may write, so check the backlog of pending writes.
             self.quota().check(Usage::NONE)?;
         }
-        let found = self.groups.find(id).map(|(key, group)| (key, &group.kind));
+        let found = self.groups.find(id);
         let (is_unused_id, is_new) =
             (found.is_none(), !matches!(found, Some((_, Kind::Streams(_)))));
         let key = match found {
@@ -221,7 +221,7 @@ impl GroupCoordinator {
 
     /// The topology epochs of a streams group, including uncommitted changes. O(1).
     pub fn topology_epochs(&self, group_id: &str) -> Option<TopologyEpochs> {
-        epochs_of(&self.groups.find(group_id)?.1.kind)
+        epochs_of(self.groups.find(group_id)?.1)
     }
 
     /// The committed topology epochs of a streams group. O(uncommitted changes).
@@ -232,8 +232,7 @@ impl GroupCoordinator {
 
     /// Whether a streams group has this member, committed or not. O(1).
     pub fn has_streams_member(&self, group_id: &str, member_id: &str) -> bool {
-        let group =
-            self.groups.find(group_id).and_then(|(_, group)| Streams::downcast(&group.kind));
+        let group = self.groups.find(group_id).and_then(|(_, kind)| Streams::downcast(kind));
         group.is_some_and(|group| group.find(member_id).is_some())
     }
 

@@ -175,8 +175,12 @@ impl GroupTable {
         self.groups.get_mut(key.0)
     }
 
-    pub(super) fn find(&self, id: &str) -> Option<(GroupKey, &Group)> {
-        self.key(id).and_then(|key| Some((key, self.get(key)?)))
+    pub(super) fn kind(&self, key: GroupKey) -> Option<&Kind> {
+        self.get(key).map(|group| &group.kind)
+    }
+
+    pub(super) fn find(&self, id: &str) -> Option<(GroupKey, &Kind)> {
+        self.key(id).and_then(|key| Some((key, self.kind(key)?)))
     }
 
     pub(super) fn find_mut(&mut self, id: &str) -> Option<(GroupKey, &mut Group)> {

@@ -326,6 +326,7 @@ impl ConsumerGroupMut<'_> {
         for (key, member) in others.chain(last).filter(|(key, _)| !has_left(*key)) {
             let metadata = member.metadata();
             let Some(classic_metadata) = &metadata.classic else { continue };
+            let session_timeout_ms = classic_metadata.session_timeout_ms;
             let subscription =
                 classic_metadata.protocols.first().map(|protocol| &*protocol.metadata);
             let owned = member.assignment().owned().map(|owned| owned.partition);
@@ -337,15 +338,12 @@ impl ConsumerGroupMut<'_> {
             let mut entry = Member::new(
                 instance_id.map(Arc::from),
                 (&metadata.client_id, &metadata.client_host),
-                rebalance_timeout(
-                    metadata.rebalance_timeout_ms,
-                    classic_metadata.session_timeout_ms,
-                ),
+                rebalance_timeout(metadata.rebalance_timeout_ms, session_timeout_ms),
                 classic_metadata.protocols.clone(),
                 Bytes::new(),
             );
             entry.synced_assignment = Some(synced_assignment);
-            classic.members.insert(&member.id().into(), classic_metadata.session_timeout_ms, entry);
+            classic.members.insert(&member.id().into(), session_timeout_ms, entry);
         }
         classic.protocol = classic.select_protocol();
         let protocol = classic.protocol.clone().unwrap_or_default();

@@ -9,7 +9,8 @@ use crate::codec::SHORT_STRING_MAX;
 use crate::error_code::ErrorCode;
 use crate::group::classic::{
     ClassicGroup, ClassicGroupError, ClassicResponse, JoinAnswer, JoinGroup, LeaveAnswer,
-    LeaveGroup, MEMBER_ID_REQUIRED_VERSION, Protocol, SyncAnswer, SyncGroup,
+    LeaveGroup, MEMBER_ID_REQUIRED_VERSION, Protocol, SKIP_ASSIGNMENT_VERSION, SyncAnswer,
+    SyncGroup,
 };
 use crate::group::consumer::{
     ClassicMetadata, ConsumerGroup, ConsumerGroupError, ConsumerGroupMut, MemberMetadata,
@@ -24,16 +25,15 @@ use crate::request_id::RequestId;
 use crate::sort::sort;
 use crate::topic::TopicId;
 
-/// The remaining step of a `JoinGroup` that a consumer group has accepted.
+/// The remaining step of a valid `JoinGroup` to a consumer group.
 pub(in crate::group) enum JoinOutcome {
     Respond(Box<ClassicMemberResponse>),
+    /// The client has to rejoin with this member id (KIP-394).
+    MemberIdRequired(Arc<str>),
     /// A static member's rejoin downgrades the group. Holds the classic group that is to replace
     /// the consumer group, and whether it needs a rebalance.
     Downgrade(Box<ClassicGroup>, bool),
 }
-
-/// The error of a `JoinGroup`, and the member id for its response.
-type JoinError = (ClassicGroupError, Option<Arc<str>>);
 
 impl ConsumerGroupMut<'_> {
     pub(in crate::group) fn join(
@@ -41,44 +41,41 @@ impl ConsumerGroupMut<'_> {
         request: RequestId,
         join: &JoinGroup<'_>,
         random: &mut dyn Random,
-    ) -> Result<JoinOutcome, JoinError> {
-        let rejected = |error| (error, None);
+    ) -> Result<JoinOutcome, ClassicGroupError> {
         let group = &*self.group;
         let bytes = join.member_id.len();
         if bytes > SHORT_STRING_MAX {
-            return Err(rejected(ClassicGroupError::TextTooLong { bytes }));
+            return Err(ClassicGroupError::TextTooLong { bytes });
         }
         if self.context.config.migration == MigrationPolicy::Disabled {
-            return Err(rejected(ClassicGroupError::Protocols));
+            return Err(ClassicGroupError::Protocols);
         }
         let by_id = group.find(join.member_id);
         let by_instance = join.instance_id.and_then(|id| group.find_instance(id));
         let max = self.context.config.modern.max_size;
-        group
-            .check_size(by_id, by_instance, max)
-            .map_err(|_| rejected(ClassicGroupError::Full { max }))?;
+        group.check_size(by_id, by_instance, max).map_err(|_| ClassicGroupError::Full { max })?;
         let is_compatible = join.protocol_type == CONSUMER
             && join.protocols.iter().any(|protocol| group.supports_classic_protocol(protocol.name));
         if !is_compatible {
-            return Err(rejected(ClassicGroupError::Protocols));
+            return Err(ClassicGroupError::Protocols);
         }
         let generated_id = join.member_id.is_empty().then(|| generate_member_id(random));
         if let Some(id) = &generated_id
             && join.instance_id.is_none()
             && join.version >= MEMBER_ID_REQUIRED_VERSION
         {
-            return Err((ClassicGroupError::MemberIdRequired, Some((&**id).into())));
+            return Ok(JoinOutcome::MemberIdRequired((&**id).into()));
         }
         let requester = match (join.instance_id, by_instance) {
             (None, _) => by_id.map_or(Requester::New, Requester::Member),
             (Some(_), None) if generated_id.is_some() => Requester::New,
-            (Some(_), None) => return Err(rejected(ClassicGroupError::UnknownMember)),
+            (Some(_), None) => return Err(ClassicGroupError::UnknownMember),
             (Some(_), Some(owner)) if generated_id.is_some() => Requester::Replaces(owner),
             (Some(_), Some(owner)) if by_id == Some(owner) => Requester::Member(owner),
-            (Some(_), Some(_)) => return Err(rejected(ClassicGroupError::FencedInstance)),
+            (Some(_), Some(_)) => return Err(ClassicGroupError::FencedInstance),
         };
         let member_id = generated_id.as_deref().unwrap_or(join.member_id);
-        self.update_classic_member(request, requester, member_id, join).map_err(rejected)
+        self.update_classic_member(request, requester, member_id, join)
     }
 
     fn update_classic_member(
@@ -104,7 +101,8 @@ impl ConsumerGroupMut<'_> {
         let update = update.map_err(to_classic_error)?;
         self.bump_epoch_if_due(update.bump_reason).map_err(to_classic_error)?;
         if downgrades {
-            let needs_rebalance = !self.group.is_reconciled_without(member_id);
+            let needs_rebalance = !self.group.is_reconciled_without(member_id)
+                || join.version < SKIP_ASSIGNMENT_VERSION;
             let classic = self.downgrade(&[], Some(member_id), generation);
             return Ok(JoinOutcome::Downgrade(Box::new(classic), needs_rebalance));
         }

@@ -253,7 +253,7 @@ impl<K: GroupType> ModernGroup<K> {
         dropped
     }
 
-    /// Gives a restored member the most recent timers of its member id.
+    /// Gives a restored member the most recent session and rebalance timers of its member id.
     pub(in crate::group) fn inherit_timers(
         &mut self,
         group: GroupKey,
@@ -263,7 +263,9 @@ impl<K: GroupType> ModernGroup<K> {
         if let Some(key) = self.find(&dropped.member)
             && let Some(member) = self.member_mut(key)
         {
-            member.timers.inherit(&dropped.timers, timers);
+            let classic = member.timers.classic.clone();
+            member.timers.cancel(timers);
+            member.timers = MemberTimers { classic, ..dropped.timers };
             member.timers.resume(group, key, timers);
         }
     }
@@ -342,12 +344,5 @@ impl MemberTimers {
         for timeout in self.kinds() {
             timers.resume(self.slot(timeout), TimerKey::Member(group, member, timeout));
         }
-    }
-
-    /// Takes over the session and rebalance timers of a later member with the same id.
-    fn inherit(&mut self, last: &Self, timers: &mut Timers<TimerKey>) {
-        let classic = self.classic.clone();
-        self.cancel(timers);
-        *self = Self { classic, ..*last };
     }
 }
