@@ -64,7 +64,7 @@ const DEFAULT_PARTITIONS: i32 = 3;
 const MAX_PARTITIONS: i32 = 1000;
 const MAX_REQUEST_BYTES: u32 = 100 << 20;
 /// The APIs that this broker serves in addition to the coordinators' APIs.
-const OWN_APIS: [(ApiKey, RangeInclusive<i16>); 6] = [
+const NON_COORDINATOR_APIS: [(ApiKey, RangeInclusive<i16>); 6] = [
     (ApiKey::Produce, 3..=12),
     (ApiKey::Fetch, 4..=17),
     (ApiKey::ListOffsets, 1..=6),
@@ -141,9 +141,10 @@ struct Coordinators {
     next_producer_id: i64,
     /// The next producer id for the transaction coordinator to assign.
     spare_producer_id: ProducerIdSlot,
-    next_request: u64,
+    next_request_id: u64,
     replies: HashMap<RequestId, Reply>,
-    /// The transaction markers in flight.
+    /// The transaction markers in flight: the write's request id, the id to report its result
+    /// under, and its partition.
     markers: Vec<(RequestId, MarkId, TopicPartition)>,
 }
 
@@ -158,7 +159,7 @@ impl Coordinators {
             transactions: (transactions, Log::new(TransactionShard::TOPIC, 0)),
             next_producer_id: 0,
             spare_producer_id: None,
-            next_request: 0,
+            next_request_id: 0,
             replies: HashMap::new(),
             markers: Vec::new(),
         }
@@ -217,8 +218,8 @@ impl Broker {
 
     /// Starts a coordinator call. Its reply will be stored in `replies`, under the returned id.
     fn start(&mut self, call: Call) -> RequestId {
-        self.coordinators.next_request += 1;
-        let request = RequestId(self.coordinators.next_request);
+        self.coordinators.next_request_id += 1;
+        let request = RequestId(self.coordinators.next_request_id);
         let reply = match call {
             Call::Group(call) => {
                 self.groups(|shard, log, env| call.start(shard, &mut log.state, request, env))
@@ -323,7 +324,9 @@ impl Broker {
                 -1 => self.create_topic(&topic.name, DEFAULT_PARTITIONS),
                 partitions => self.create_topic(&topic.name, partitions),
             };
-            CreatableTopicResult::default().with_name(topic.name).with_error_code(code(created))
+            CreatableTopicResult::default()
+                .with_name(topic.name)
+                .with_error_code(error_code(created))
         });
         CreateTopicsResponse::default().with_topics(topics.collect())
     }
@@ -336,7 +339,7 @@ impl Broker {
         for requested in request.topics.iter().flatten() {
             let name = requested.name.as_ref().map_or("", |name| name.as_str());
             if request.allow_auto_topic_creation && self.image.topic_by_name(name).is_none() {
-                let _unknown_if_refused = self.create_topic(name, DEFAULT_PARTITIONS);
+                let _reported_as_unknown_on_error = self.create_topic(name, DEFAULT_PARTITIONS);
             }
             let by_id = || self.image.topic_by_id(requested.topic_id.into());
             let unknown = MetadataResponseTopic::default()
@@ -367,7 +370,7 @@ impl Broker {
                 });
                 ListOffsetsPartitionResponse::default()
                     .with_partition_index(requested.partition_index)
-                    .with_error_code(code(offset))
+                    .with_error_code(error_code(offset))
                     .with_offset(offset.unwrap_or(-1))
             });
             let response = ListOffsetsTopicResponse::default();
@@ -383,19 +386,21 @@ impl Broker {
         context: &FetchContext,
         request: &FetchRequest,
     ) -> (Vec<PartitionRead>, Vec<(TopicId, TopicName, PartitionData)>) {
-        let mut budget = usize::try_from(request.max_bytes).unwrap_or(0).max(1);
+        let mut remaining_bytes = usize::try_from(request.max_bytes).unwrap_or(0).max(1);
         let isolation = IsolationLevel::from_id(request.isolation_level);
         let read = self.sessions.visit(context).map(|requested| {
             let topic = requested.topic.cloned().unwrap_or_else(|| "".into());
             let log = self.logs.get(&TopicPartition::new(topic.clone(), requested.partition));
-            let max_bytes = usize::try_from(requested.params.max_bytes).unwrap_or(0).min(budget);
+            let max_bytes =
+                usize::try_from(requested.params.max_bytes).unwrap_or(0).min(remaining_bytes);
             let fetched = log.ok_or(ErrorCode::UnknownTopicOrPartition).and_then(|log| {
                 log.state.fetch(requested.params.fetch_offset, isolation, |offsets| {
-                    let end = if budget == 0 { offsets.start } else { offsets.end };
+                    let end = if remaining_bytes == 0 { offsets.start } else { offsets.end };
                     log.batches.read(offsets.start..end, max_bytes)
                 })
             });
-            budget = budget.saturating_sub(fetched.as_ref().map_or(0, |it| it.records.len()));
+            remaining_bytes =
+                remaining_bytes.saturating_sub(fetched.as_ref().map_or(0, |it| it.records.len()));
             let (read, data) = partition_result(&requested, fetched);
             (read, (requested.topic_id, topic, data))
         });
@@ -467,7 +472,7 @@ impl Server {
                 let offset = self.append(&partition, &records, &transactional_id, version);
                 PartitionProduceResponse::default()
                     .with_index(data.index)
-                    .with_error_code(code(offset))
+                    .with_error_code(error_code(offset))
                     .with_base_offset(offset.unwrap_or(-1))
             });
             let response = TopicProduceResponse::default();
@@ -488,12 +493,14 @@ impl Server {
         let (mut reads, partitions) = loop {
             let (reads, partitions) = broker.read(&context, request);
             let bytes: i64 = reads.iter().map(|read| i64::from(read.records_size())).sum();
-            let left = deadline.saturating_duration_since(Instant::now());
-            if bytes >= request.min_bytes.into() || left.is_zero() {
+            let time_left = deadline.saturating_duration_since(Instant::now());
+            if bytes >= request.min_bytes.into() || time_left.is_zero() {
                 break (reads, partitions);
             }
-            (broker, _) =
-                self.changed.wait_timeout(broker, left).unwrap_or_else(PoisonError::into_inner);
+            (broker, _) = self
+                .changed
+                .wait_timeout(broker, time_left)
+                .unwrap_or_else(PoisonError::into_inner);
         };
         let Broker { sessions, random, clock, .. } = &mut *broker;
         let result = sessions.finish(context, &mut reads, random, clock.monotonic());
@@ -519,9 +526,12 @@ impl Server {
             RequestKind::ListOffsets(it) => self.lock().list_offsets(it).into(),
             RequestKind::Metadata(it) => self.lock().metadata(&it).into(),
             RequestKind::CreateTopics(it) => self.lock().create_topics(it).into(),
-            RequestKind::ApiVersions(_) => {
-                api_versions_response(version, OWN_APIS.into_iter().chain(APIS), &FEATURES).into()
-            }
+            RequestKind::ApiVersions(_) => api_versions_response(
+                version,
+                NON_COORDINATOR_APIS.into_iter().chain(APIS),
+                &FEATURES,
+            )
+            .into(),
             // [
             RequestKind::FindCoordinator(it) => {
                 find_coordinator(it, &context, |_, _| Ok((NODE_ID, HOST, self.lock().port))).into()
@@ -547,11 +557,11 @@ impl Server {
             }
             let mut frame = vec![0; length.try_into()?];
             client.read_exact(&mut frame)?;
-            let preamble = Preamble::read(&frame)?;
+            let header_prefix = Preamble::read(&frame)?;
             let (header, request) = decode_request(frame.into())?;
             if let Some(response) = self.respond(&header, request, client.peer_addr()?.ip())? {
                 let mut bytes = BytesMut::new();
-                encode_response(preamble, &response, &mut bytes)?;
+                encode_response(header_prefix, &response, &mut bytes)?;
                 client
                     .write_all(&[&u32::try_from(bytes.len())?.to_be_bytes(), &*bytes].concat())?;
             }
@@ -574,7 +584,7 @@ fn describe(topic: TopicView<'_>) -> MetadataResponseTopic {
         .with_partitions(partitions.collect())
 }
 
-fn code<T>(result: Result<T, ErrorCode>) -> i16 {
+fn error_code<T>(result: Result<T, ErrorCode>) -> i16 {
     result.map_or_else(ErrorCode::code, |_| 0)
 }
 

@@ -136,13 +136,13 @@ impl Consumer {
         let partitions = included.iter().copied();
         let topic = AnsweredTopic { id: ORDERS, name: "", partitions };
         let topics = (!included.is_empty()).then_some(topic);
-        let verdict = self.session.handle_response(response.top_level_fields, topics);
-        // After an unprocessable response, the next request is a full fetch.
-        if verdict.is_processable() {
+        let outcome = self.session.handle_response(response.top_level_fields, topics);
+        // After a response that cannot be processed, the next request is a full fetch.
+        if outcome.is_processable() {
             self.offsets.extend(response.partitions);
         }
         let [listed, read, included] = [listed, read, included].map(|it| format!("{it:?}"));
-        println!("{event:<34} {listed:<14} {read:<14} {included:<14} {verdict:?}");
+        println!("{event:<34} {listed:<14} {read:<14} {included:<14} {outcome:?}");
         response.top_level_fields.session_id
     }
 }

@@ -58,8 +58,8 @@ struct Broker {
     clock: SystemClock,
     topic_names: BTreeMap<TopicId, TopicName>,
     logs: BTreeMap<(TopicName, i32), Vec<u8>>,
-    /// Locked for one call at a time, and never during a log read. The generator is for session
-    /// ids; in production, use one that clients cannot predict.
+    /// Locked for one call at a time, and never during a log read. The random number generator is
+    /// for session ids; in production, use one that clients cannot predict.
     sessions: Mutex<(FetchCache, SeededRandom)>,
 }
 

@@ -80,23 +80,24 @@ impl CoordinatorTask {
     }
 
     /// Runs until all senders are dropped.
-    async fn run(mut self, mut inbox: mpsc::Receiver<Request>) -> Log {
+    async fn run(mut self, mut request_queue: mpsc::Receiver<Request>) -> Log {
         // If the partition has records, pass them to `GroupCoordinator::replay` first.
         self.call(GroupCoordinator::loaded);
         let mut requests = Vec::new();
         loop {
             // Handle expired deadlines here, not in the `sleep` branch: `sleep` takes at least a
-            // millisecond, so a busy inbox would starve it.
+            // millisecond, so a busy request queue would starve it.
             let now = self.clock.monotonic();
-            while self.groups.next_deadline().is_some_and(|due| due <= now) {
+            while self.groups.next_deadline().is_some_and(|deadline| deadline <= now) {
                 self.call(GroupCoordinator::handle_timeout);
             }
             self.execute_outputs();
-            let due = self.groups.next_deadline();
-            let wait = due.map_or(i64::MAX, |due| due.millis_since(self.clock.monotonic()));
+            let deadline = self.groups.next_deadline();
+            let wait =
+                deadline.map_or(i64::MAX, |deadline| deadline.millis_since(self.clock.monotonic()));
             tokio::select! {
                 // Take all queued requests, so that they share an append.
-                count = inbox.recv_many(&mut requests, 1_000) => {
+                count = request_queue.recv_many(&mut requests, 1_000) => {
                     if count == 0 {
                         break;
                     }
@@ -135,8 +136,8 @@ impl CoordinatorTask {
                         let _ = client.send(response);
                     }
                 }
-                // This host enables nothing that has other outputs. It rejects regex subscriptions
-                // instead of resolving them: see `TopicExpression::compiles`.
+                // The other outputs belong to features that this host does not enable. It rejects
+                // regex subscriptions instead of resolving them: see `TopicExpression::compiles`.
                 _ => {}
             }
         }
@@ -238,7 +239,7 @@ impl Broker {
 fn start(image: &ClusterImage) -> (Broker, Vec<JoinHandle<Log>>) {
     let mut coordinators = Coordinators::new(PARTITIONS);
     let tasks = (0..PARTITIONS).map(|partition| {
-        let (sender, inbox) = mpsc::channel(1_000);
+        let (sender, request_queue) = mpsc::channel(1_000);
         let leader_epoch = 0;
         coordinators.elected(partition, leader_epoch, sender);
         coordinators.loaded(partition, leader_epoch);
@@ -252,7 +253,7 @@ fn start(image: &ClusterImage) -> (Broker, Vec<JoinHandle<Log>>) {
             append_in_flight: JoinSet::new(),
             log: Log::default(),
         };
-        tokio::spawn(task.run(inbox))
+        tokio::spawn(task.run(request_queue))
     });
     let tasks = tasks.collect();
     (Broker { coordinators: Mutex::new(coordinators) }, tasks)
@@ -287,9 +288,9 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     // A transaction marker is a separate write.
     let producer = Producer { id: 1, epoch: 0 };
     let end = TransactionEnd { producer, is_committed: false, coordinator_epoch: 0 };
-    let ended =
+    let response =
         broker.send_request("group-0", move |it, id, env| it.end_transaction(id, &end, env)).await;
-    assert_eq!(ended, Ok(GroupResponse::Offsets(OffsetsAnswer::EndTransaction(Ok(())))));
+    assert_eq!(response, Ok(GroupResponse::Offsets(OffsetsAnswer::EndTransaction(Ok(())))));
 
     // Dropping the broker closes the channels, and the tasks end.
     drop(broker);

@@ -261,13 +261,13 @@ fn serve(shared: &SharedBroker, mut client: TcpStream) -> Result<(), Box<dyn Err
         client.read_exact(&mut request)?;
         // [
         let request = Bytes::from(request);
-        let preamble = Preamble::read(&request)?;
+        let header = Preamble::read(&request)?;
         let (_, request) = decode_request(request)?;
         // ]
-        let response = respond(shared, request, preamble.api_version).ok_or("unknown request")?;
+        let response = respond(shared, request, header.api_version).ok_or("unknown request")?;
         let mut bytes = BytesMut::new();
         // [
-        encode_response(preamble, &response, &mut bytes)?;
+        encode_response(header, &response, &mut bytes)?;
         // ]
         let length = u32::try_from(bytes.len())?;
         client.write_all(&[&length.to_be_bytes(), &*bytes].concat())?;

@@ -39,9 +39,9 @@ fn main() -> Result<(), BoxError> {
     let mut config =
         ReplicaConfig::new(quorum, cluster_id.as_str(), ListenerName::new("CONTROLLER"));
     config.can_become_voter = false;
-    for (address, number) in controllers.split(',').zip(2..) {
+    for (address, index) in controllers.split(',').zip(2..) {
         let (host, port) = address.rsplit_once(':').ok_or("an address is HOST:PORT")?;
-        config.bootstrap.push(Node { id: -number, host: host.into(), port: port.parse()? });
+        config.bootstrap.push(Node { id: -index, host: host.into(), port: port.parse()? });
     }
     let control = ControlLog::new(VoterSet::empty());
     let storage = Storage { election: None, log: LogIndex::new(), control };
@@ -60,7 +60,7 @@ fn main() -> Result<(), BoxError> {
             replica.handle_timeout(random, clock.monotonic());
             continue;
         };
-        let mut faults = Vec::new();
+        let mut errors = Vec::new();
         match effect {
             ReplicaEffect::Send { correlation, to, request } => {
                 let response = send_request(&mut connection, &to, &request, replica.config())
@@ -86,7 +86,7 @@ fn main() -> Result<(), BoxError> {
                 for batch in log.drain(..log.partition_point(|batch| batch.base_offset < to)) {
                     encode_log_batch(&batch, clock.timestamp(), &mut bytes)?;
                 }
-                faults = loader.load_batches(&bytes)?;
+                errors = loader.load_batches(&bytes)?;
                 replica.applied(to, random, now);
             }
             ReplicaEffect::OpenSnapshot(_) | ReplicaEffect::DropSnapshot => snapshot.clear(),
@@ -97,7 +97,7 @@ fn main() -> Result<(), BoxError> {
                 replica.snapshot_installed(id, records, random, now);
             }
             ReplicaEffect::LoadSnapshot(id) => {
-                faults = loader.load_snapshot(id.offset, id.epoch, &snapshot)?;
+                errors = loader.load_snapshot(id.offset, id.epoch, &snapshot)?;
                 println!("snapshot at offset {}", id.offset);
                 replica.applied(id.offset, random, now);
             }
@@ -107,8 +107,8 @@ fn main() -> Result<(), BoxError> {
             // An observer casts no vote that it would have to persist, and serves no request.
             _ => {}
         }
-        for fault in faults {
-            eprintln!("{fault}");
+        for error in errors {
+            eprintln!("{error}");
         }
         if let Some(update) = loader.publish() {
             print_update(&update);

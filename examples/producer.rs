@@ -150,8 +150,8 @@ impl Log {
             position: None,
         };
         let mut append = self.producer_states.begin(Origin::Client);
-        let verdict = self.producer_states.push(&mut append, &batch)?;
-        if !matches!(verdict, ProducerVerdict::Duplicate(_)) {
+        let outcome = self.producer_states.push(&mut append, &batch)?;
+        if !matches!(outcome, ProducerVerdict::Duplicate(_)) {
             if let Some(mut segment) = self.disk.segments.last_entry() {
                 segment.get_mut().push(batch);
             }
@@ -160,6 +160,6 @@ impl Log {
                 .commit(append, NOW)
                 .map_err(|_| ProducerAppendError::Superseded)?;
         }
-        Ok((verdict, base_offset))
+        Ok((outcome, base_offset))
     }
 }

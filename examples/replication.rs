@@ -279,10 +279,10 @@ impl LogStorage for Storage {
     fn read_from(
         &mut self,
         offset: i64,
-        each: &mut dyn FnMut(&RecordBatch<'_>),
+        visit: &mut dyn FnMut(&RecordBatch<'_>),
     ) -> Result<(), ErrorCode> {
         for (_, bytes) in self.0.range(offset..) {
-            each(&RecordBatch::read(bytes).map_err(|error| error.code())?);
+            visit(&RecordBatch::read(bytes).map_err(|error| error.code())?);
         }
         Ok(())
     }

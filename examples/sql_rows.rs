@@ -1,5 +1,5 @@
-//! Producer state as rows of an SQL database. It validates and updates single entries with
-//! [`judge`] and [`ProducerEntry::apply`], without the state machine around them.
+//! Producer state as rows of an SQL database. It validates a batch against one producer's entry
+//! with [`judge`], and updates the entry with [`ProducerEntry::apply`], without `ProducerStates`.
 //!
 //! A broker that keeps its log in tables needs no snapshots and no replay: the batch and its
 //! producer's entry are written in one database transaction, so a crash keeps both or neither.
@@ -16,8 +16,8 @@ use rusqlite::types::Type;
 use rusqlite::{Connection, OptionalExtension, Transaction, params};
 use std::path::{Path, PathBuf};
 
-/// The log and its producer state. Two fields of an entry have columns of their own, for
-/// [`expire`].
+/// The tables of the log and its producer state. An entry's last timestamp and the first offset of
+/// its open transaction also have their own columns, which [`expire`] queries.
 const SCHEMA: &str = "
     CREATE TABLE IF NOT EXISTS batch (
         log INTEGER, base_offset INTEGER, last_offset INTEGER, records BLOB,
@@ -80,11 +80,11 @@ fn append_within(
         position: None,
     };
     let mut entry = read_producer(transaction, log, batch.producer_id)?;
-    let verdict = match judge(&entry, &batch, &Circumstances::new(Origin::Client)) {
-        Ok(verdict) => verdict,
+    let outcome = match judge(&entry, &batch, &Circumstances::new(Origin::Client)) {
+        Ok(outcome) => outcome,
         Err(error) => return Ok(ProduceResult::Refused(error)),
     };
-    match verdict {
+    match outcome {
         ProducerVerdict::Duplicate(original) => {
             return Ok(ProduceResult::WrittenBefore { base_offset: original.first_offset() });
         }

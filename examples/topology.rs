@@ -102,7 +102,7 @@ fn new_manager() -> TopologyManager {
 impl Broker {
     /// Prints one row of the table.
     fn print_row(&self, event: &str, action: &str) {
-        let belief = match self.log.0.map(|group| group.belief.stored) {
+        let stored_epoch = match self.log.0.map(|group| group.belief.stored) {
             None => String::from("no group"),
             Some(StoredEpoch::None) => String::from("nothing"),
             Some(StoredEpoch::Uncertain) => String::from("uncertain"),
@@ -110,7 +110,7 @@ impl Broker {
         };
         let plugin_epoch = self.plugin.epoch(GROUP).map(|epoch| epoch.get().to_string());
         let plugin = plugin_epoch.as_deref().unwrap_or("-");
-        println!("{event:<34} {belief:<12} {plugin:<8} {action}");
+        println!("{event:<34} {stored_epoch:<12} {plugin:<8} {action}");
     }
 
     fn load(&mut self) {
@@ -160,7 +160,8 @@ impl Broker {
         self.print_row(event, "checks it, and writes the barrier first");
     }
 
-    /// Executes effects until the plugin's `set` is due, and returns that call without making it.
+    /// Executes effects, including the barrier (the record that marks the stored topology epoch as
+    /// uncertain), up to the plugin's `set` call. Returns that call without making it.
     fn write_barrier(&mut self, event: &str) -> (SetCall, Log) {
         let mut event = event;
         loop {

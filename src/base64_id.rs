@@ -1,4 +1,5 @@
-//! Ids of 16 bytes as Kafka writes them: 22 characters of URL-safe base64 without padding.
+//! 16-byte ids in the string form of Kafka's `Uuid`: 22 characters of URL-safe base64 without
+//! padding.
 
 use crate::random::Random;
 use core::num::{NonZeroU32, NonZeroU128};
@@ -79,7 +80,7 @@ pub(crate) fn decode(characters: &[u8; ENCODED_LEN]) -> Result<DecodedId, Invali
     Ok(DecodedId { bits, padding_bits })
 }
 
-/// The six bits that a character stands for.
+/// Decodes a base64 character to its 6-bit value.
 const fn sextet(character: u8) -> Option<u8> {
     match character {
         b'A'..=b'Z' => Some(character - b'A'),

@@ -53,12 +53,12 @@ impl Status {
     }
 }
 
-/// Why this broker cannot serve a group id or transactional id. The client retries, or looks up the
-/// coordinator again.
+/// Why this broker cannot serve a group id or transactional id. The client retries, or rediscovers
+/// the coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum CoordinatorError {
-    /// This broker does not lead the partition.
+    /// This broker is not the coordinator, because it does not lead the partition.
     #[error("partition {partition} has its coordinator elsewhere")]
     Elsewhere {
         /// The partition of the coordinator's log.
@@ -94,9 +94,9 @@ struct CoordinatorEntry<M> {
 /// `__transaction_state`, that the broker leads.
 ///
 /// `M` is the host's handle to a coordinator: the coordinator itself, a lock around it, or the
-/// sender to its task. A coordinator exists for one leader epoch of its partition. Pass the results
-/// of writes and calls to the coordinator that requested them, [looked up](Self::at) by partition
-/// and epoch, and drop the results if that coordinator is gone.
+/// sender of a channel to its task. A coordinator exists for one leader epoch of its partition.
+/// Pass the results of writes and calls to the coordinator that requested them, [looked
+/// up](Self::at) by partition and epoch, and drop the results if that coordinator no longer exists.
 ///
 /// ```
 /// use kafka_coordination::{CoordinatorError, Coordinators};
@@ -182,7 +182,7 @@ impl<M> Coordinators<M> {
     /// Returns the coordinator of a group id or transactional id.
     ///
     /// # Errors
-    /// [`CoordinatorError`] if it is on another broker, or not loaded yet.
+    /// [`CoordinatorError`] if the coordinator is on another broker, or not loaded yet.
     pub fn find(&mut self, id: &str) -> Result<&mut M, CoordinatorError> {
         self.get(partition_of(id, self.partitions))
     }
@@ -190,7 +190,7 @@ impl<M> Coordinators<M> {
     /// The coordinator of a partition, for a request that is already routed.
     ///
     /// # Errors
-    /// [`CoordinatorError`] if it is on another broker, or not loaded yet.
+    /// [`CoordinatorError`] if the coordinator is on another broker, or not loaded yet.
     pub fn get(&mut self, partition: u32) -> Result<&mut M, CoordinatorError> {
         match self.elected.get_mut(&partition) {
             None => Err(CoordinatorError::Elsewhere { partition }),

@@ -93,11 +93,11 @@ error_codes! {
     ReplicaNotAvailable = 9, "REPLICA_NOT_AVAILABLE", true;
     /// A record batch is larger than the topic allows.
     MessageTooLarge = 10, "MESSAGE_TOO_LARGE", false;
-    /// The request carries the epoch of a controller that was replaced.
+    /// The request has a stale controller epoch.
     StaleControllerEpoch = 11, "STALE_CONTROLLER_EPOCH", false;
     /// The metadata string of a committed offset is too long.
     OffsetMetadataTooLarge = 12, "OFFSET_METADATA_TOO_LARGE", false;
-    /// The connection broke before the response arrived.
+    /// The connection was closed before the response arrived.
     NetworkException = 13, "NETWORK_EXCEPTION", true;
     /// The coordinator is still loading its state.
     CoordinatorLoadInProgress = 14, "COORDINATOR_LOAD_IN_PROGRESS", true;
@@ -155,15 +155,15 @@ error_codes! {
     InvalidConfig = 40, "INVALID_CONFIG", false;
     /// This node is not the active controller.
     NotController = 41, "NOT_CONTROLLER", true;
-    /// The request contradicts itself, or breaks a rule of the protocol.
+    /// The request is malformed, or violates a rule of the protocol.
     InvalidRequest = 42, "INVALID_REQUEST", false;
     /// The record format of the log does not support the operation.
     UnsupportedForMessageFormat = 43, "UNSUPPORTED_FOR_MESSAGE_FORMAT", false;
-    /// The operation breaks a policy that the operator set.
+    /// The operation violates a configured policy.
     PolicyViolation = 44, "POLICY_VIOLATION", false;
-    /// A batch's first sequence does not follow the producer's last one.
+    /// A batch's base sequence does not follow the producer's last sequence number.
     OutOfOrderSequenceNumber = 45, "OUT_OF_ORDER_SEQUENCE_NUMBER", false;
-    /// The batch's sequences were appended before, and are no longer cached.
+    /// The batch's sequence numbers were already appended, and the batch is no longer cached.
     DuplicateSequenceNumber = 46, "DUPLICATE_SEQUENCE_NUMBER", false;
     /// The producer epoch is older than the current epoch.
     InvalidProducerEpoch = 47, "INVALID_PRODUCER_EPOCH", false;
@@ -175,13 +175,13 @@ error_codes! {
     InvalidTransactionTimeout = 50, "INVALID_TRANSACTION_TIMEOUT", false;
     /// The producer's earlier transaction is still being completed.
     ConcurrentTransactions = 51, "CONCURRENT_TRANSACTIONS", true;
-    /// The marker comes from a transaction coordinator that was replaced.
+    /// The transaction marker comes from a coordinator with a stale coordinator epoch.
     TransactionCoordinatorFenced = 52, "TRANSACTION_COORDINATOR_FENCED", false;
     /// The principal may not use the transactional id.
     TransactionalIdAuthorizationFailed = 53, "TRANSACTIONAL_ID_AUTHORIZATION_FAILED", false;
     /// Security features are disabled.
     SecurityDisabled = 54, "SECURITY_DISABLED", false;
-    /// The operation was not tried, as another part of the request failed.
+    /// The operation was not attempted, because another part of the request failed.
     OperationNotAttempted = 55, "OPERATION_NOT_ATTEMPTED", false;
     /// The broker's disk failed, or the log directory is offline.
     KafkaStorageError = 56, "KAFKA_STORAGE_ERROR", true;
@@ -223,7 +223,7 @@ error_codes! {
     FencedLeaderEpoch = 74, "FENCED_LEADER_EPOCH", true;
     /// The request's leader epoch is newer than the broker's.
     UnknownLeaderEpoch = 75, "UNKNOWN_LEADER_EPOCH", true;
-    /// The client cannot read the compression of the records.
+    /// The client does not support the compression type of the records.
     UnsupportedCompressionType = 76, "UNSUPPORTED_COMPRESSION_TYPE", false;
     /// The broker epoch is older than the registered epoch.
     StaleBrokerEpoch = 77, "STALE_BROKER_EPOCH", false;
@@ -235,9 +235,9 @@ error_codes! {
     PreferredLeaderNotAvailable = 80, "PREFERRED_LEADER_NOT_AVAILABLE", true;
     /// The group has reached its maximum size.
     GroupMaxSizeReached = 81, "GROUP_MAX_SIZE_REACHED", false;
-    /// Another member took over the static member's instance id.
+    /// The static member was fenced by another member with the same `group.instance.id`.
     FencedInstanceId = 82, "FENCED_INSTANCE_ID", false;
-    /// No replica that may become leader is available.
+    /// No eligible leader of the partition is available.
     EligibleLeadersNotAvailable = 83, "ELIGIBLE_LEADERS_NOT_AVAILABLE", true;
     /// The partition needs no election.
     ElectionNotNeeded = 84, "ELECTION_NOT_NEEDED", true;
@@ -251,11 +251,11 @@ error_codes! {
     UnstableOffsetCommit = 88, "UNSTABLE_OFFSET_COMMIT", true;
     /// The throttling quota is exceeded.
     ThrottlingQuotaExceeded = 89, "THROTTLING_QUOTA_EXCEEDED", true;
-    /// A newer producer with the same transactional id has taken over.
+    /// The producer was fenced by a newer producer with the same transactional id.
     ProducerFenced = 90, "PRODUCER_FENCED", false;
     /// The named resource does not exist.
     ResourceNotFound = 91, "RESOURCE_NOT_FOUND", false;
-    /// The named resource exists, or is named twice.
+    /// The resource already exists, or is in the request twice.
     DuplicateResource = 92, "DUPLICATE_RESOURCE", false;
     /// The credential does not meet the requirements.
     UnacceptableCredential = 93, "UNACCEPTABLE_CREDENTIAL", false;
@@ -305,11 +305,11 @@ error_codes! {
     UnsupportedEndpointType = 115, "UNSUPPORTED_ENDPOINT_TYPE", false;
     /// The controller id is unknown.
     UnknownControllerId = 116, "UNKNOWN_CONTROLLER_ID", false;
-    /// The telemetry subscription id is old or wrong.
+    /// The telemetry subscription id is outdated or invalid.
     UnknownSubscriptionId = 117, "UNKNOWN_SUBSCRIPTION_ID", false;
     /// The telemetry push is larger than the broker accepts.
     TelemetryTooLarge = 118, "TELEMETRY_TOO_LARGE", false;
-    /// The controller refuses the broker's registration.
+    /// The controller rejected the broker's registration.
     InvalidRegistration = 119, "INVALID_REGISTRATION", false;
     /// The transaction failed and must be aborted.
     TransactionAbortable = 120, "TRANSACTION_ABORTABLE", false;
@@ -358,7 +358,7 @@ impl ErrorCode {
         self as i16
     }
 
-    /// Whether this is [`None`](Self::None), the code of success.
+    /// Whether this is [`None`](Self::None), which means no error.
     pub const fn is_none(self) -> bool {
         matches!(self, Self::None)
     }
@@ -426,14 +426,14 @@ mod tests {
     #[test]
     fn variants_are_named_as_kafka_names_the_code() {
         for code in ErrorCode::all() {
-            let camel: String = code
+            let camel_case: String = code
                 .name()
                 .split('_')
                 .flat_map(|word| {
                     word.chars().take(1).chain(word[1..].chars().map(|c| c.to_ascii_lowercase()))
                 })
                 .collect();
-            assert_eq!(format!("{code:?}"), camel);
+            assert_eq!(format!("{code:?}"), camel_case);
         }
     }
 
@@ -449,7 +449,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_code_of_success_is_none() {
+    fn is_none_holds_only_for_code_zero() {
         assert!(ErrorCode::all().all(|code| code.is_none() == (code.code() == 0)));
     }
 }

@@ -1,6 +1,6 @@
 //! The records of groups in `__consumer_offsets`.
 //!
-//! Keys and values are Kafka's, byte for byte. A record without a value is a tombstone.
+//! Keys and values are byte-compatible with Kafka's. A record without a value is a tombstone.
 //! [`GroupRecord`] reads and writes all records of classic and consumer groups:
 //!
 //! | type | record | value |

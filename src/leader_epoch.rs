@@ -65,7 +65,7 @@ pub struct EpochEntry {
 #[error("leader epoch {} cannot start at offset {}", .0.epoch, .0.start_offset)]
 pub struct InvalidEpochEntry(EpochEntry);
 
-/// The leader epochs of a log, strictly ascending by epoch and by start offset.
+/// The leader epoch cache of a log. Its entries ascend strictly by epoch and by start offset.
 ///
 /// Only the last epoch can be without records. Kafka: `LeaderEpochFileCache`.
 ///
@@ -105,7 +105,7 @@ impl LeaderEpochs {
         if epoch < 0 || start_offset < 0 {
             return Err(InvalidEpochEntry(entry));
         }
-        let is_new = !self.latest().is_some_and(|latest| latest.covers(entry));
+        let is_new = !self.latest().is_some_and(|latest| latest.makes_redundant(entry));
         if is_new {
             self.push(entry);
         }
@@ -202,7 +202,7 @@ impl LeaderEpochs {
 impl EpochEntry {
     /// Whether `other` is redundant after this entry: it has the same epoch, and does not start
     /// earlier.
-    pub(crate) const fn covers(self, other: Self) -> bool {
+    pub(crate) const fn makes_redundant(self, other: Self) -> bool {
         self.epoch == other.epoch && self.start_offset <= other.start_offset
     }
 }

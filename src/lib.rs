@@ -14,12 +14,12 @@
 //!
 //! | module | decides | start at | Kafka's classes |
 //! | --- | --- | --- | --- |
-//! | [`fetch`] | which partitions a fetch reads and which its response includes; sessions and their eviction; the fetcher's own side | [`FetchCache`](fetch::FetchCache) | `FetchManager`, `FetchSession`, `FetchSessionCacheShard`, `FetchSessionHandler` |
-//! | [`producer`] | whether a batch is new, a duplicate or an error; open transactions, the last stable offset, expiry, snapshots | [`ProducerStates`](producer::ProducerStates) | `ProducerStateManager`, `ProducerAppendInfo` |
+//! | [`fetch`] | which partitions a fetch reads and which its response includes; fetch sessions and their eviction; the client side of a session | [`FetchCache`](fetch::FetchCache) | `FetchManager`, `FetchSession`, `FetchSessionCacheShard`, `FetchSessionHandler` |
+//! | [`producer`] | whether a batch is new, a duplicate or invalid; open transactions, the last stable offset, producer expiration, snapshots | [`ProducerStates`](producer::ProducerStates) | `ProducerStateManager`, `ProducerAppendInfo` |
 //! | [`transaction`] | which transaction a producer is in, how it ends, and which partitions still need its marker | [`TransactionCoordinator`](transaction::TransactionCoordinator) | `TransactionCoordinator`, `TransactionStateManager`, `TransactionMarkerChannelManager` |
 //! | [`kraft`] | the voters, the leader and the high watermark of the metadata quorum | [`Replica`](kraft::Replica) | `KafkaRaftClient`, `QuorumState`, `LeaderState`, `VoterSet`, `KRaftControlRecordStateMachine` |
-//! | [`group`] | the members of a group, their assignments and committed offsets, and when a change of the cluster rebalances the group | [`GroupCoordinator`](group::GroupCoordinator) | `GroupMetadataManager`, `OffsetMetadataManager`, `ClassicGroup`, `ConsumerGroup` |
-//! | [`topology`] | the stored topology epoch of a streams group, through crashes and races | [`TopologyManager`](topology::TopologyManager) | `StreamsGroupTopologyDescriptionManager`, `StreamsGroupTopologyDescriptionBackoff` |
+//! | [`group`] | the members of a group, their assignments and committed offsets, and when a metadata change rebalances the group | [`GroupCoordinator`](group::GroupCoordinator) | `GroupMetadataManager`, `OffsetMetadataManager`, `ClassicGroup`, `ConsumerGroup` |
+//! | [`topology`] | the stored topology epoch of a streams group, despite crashes and concurrent requests | [`TopologyManager`](topology::TopologyManager) | `StreamsGroupTopologyDescriptionManager`, `StreamsGroupTopologyDescriptionBackoff` |
 #![cfg_attr(
     feature = "cluster",
     doc = "| [`lifecycle`] | when a broker registers, is unfenced and may shut down | [`BrokerLifecycle`](lifecycle::BrokerLifecycle) | `BrokerLifecycleManager` |"
@@ -69,8 +69,8 @@
 //!
 //! # State in external storage
 //!
-//! Hosts that keep state in a database or an object store use the decisions alone, as functions of
-//! plain values: [`fetch::inclusion`], [`fetch::retention`], [`producer::judge`],
+//! Hosts that keep state in a database or an object store call the decision logic directly, as pure
+//! functions: [`fetch::inclusion`], [`fetch::retention`], [`producer::judge`],
 //! [`transaction::decide_end`], [`group::reconcile`], [`group::TopicHasher`], [`topology::mark`].
 //! The whole state of a state machine can also be exported and imported:
 //! [`fetch::FetchCache::export`], [`producer::ProducerStates::export`],
@@ -80,14 +80,14 @@
 //!
 //! - `std`, on by default: `SystemClock`, quorum-state files, the topic hash of KIP-1101's first
 //!   draft, and hardware-accelerated checksums. Without it the crate needs only `alloc`.
-//! - `cluster`: what a member of a replicated cluster needs: the loader of the metadata log, and
+//! - `cluster`: what a broker in a replicated cluster needs: the loader of the metadata log, and
 //!   the modules `lifecycle` and `partition`. It works without `std`.
-//! - `serde`: stores the exported states of `fetch`, `group`, `producer` and `topology`, and the
-//!   rows [`producer::ProducerEntry`] and [`transaction::TransactionEntry`]. Later releases read
-//!   what earlier ones wrote.
+//! - `serde`: serializes the exported states of `fetch`, `group`, `producer` and `topology`, and
+//!   also [`producer::ProducerEntry`] and [`transaction::TransactionEntry`]. Later releases can
+//!   read the output of earlier releases.
 //! - `wire`: conversions to and from the crate `kafka-protocol`, of the version in this crate's
-//!   `Cargo.toml`. A host with another version, or with message types of its own, leaves the
-//!   feature out and fills in the plain types of the state machines.
+//!   `Cargo.toml`. A host with another version, or with message types of its own, disables the
+//!   feature and constructs the state machines' request types directly.
 #![no_std]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 

@@ -44,7 +44,7 @@ impl LogDirectoryId {
         Self::from_u128(base64_id::random(random).get())
     }
 
-    /// Parses Kafka's form, 22 characters of URL-safe base64, with or without padding.
+    /// Parses Kafka's string form, 22 characters of URL-safe base64, with or without padding.
     pub fn parse(string: &str) -> Option<Self> {
         let characters = string.strip_suffix("==").unwrap_or(string).as_bytes();
         Some(Self::from_u128(base64_id::decode(characters.try_into().ok()?).ok()?.bits))
@@ -52,10 +52,10 @@ impl LogDirectoryId {
 
     /// Whether Kafka reserves the id, so that no real directory can have it.
     pub fn is_reserved(self) -> bool {
-        matches!(self.halves(), (0, ..100))
+        matches!(self.signed_halves(), (0, ..100))
     }
 
-    fn halves(self) -> (i64, i64) {
+    fn signed_halves(self) -> (i64, i64) {
         let (high, low) = Uuid::from(self).as_u64_pair();
         (high.cast_signed(), low.cast_signed())
     }
@@ -63,7 +63,7 @@ impl LogDirectoryId {
 
 impl Ord for LogDirectoryId {
     fn cmp(&self, other: &Self) -> Ordering {
-        self.halves().cmp(&other.halves())
+        self.signed_halves().cmp(&other.signed_halves())
     }
 }
 
@@ -85,7 +85,7 @@ impl From<LogDirectoryId> for Uuid {
     }
 }
 
-/// Writes Kafka's form: 22 characters of URL-safe base64.
+/// Writes Kafka's string form: 22 characters of URL-safe base64.
 impl fmt::Display for LogDirectoryId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(core::str::from_utf8(&base64_id::encode(self.as_u128())).unwrap_or_default())

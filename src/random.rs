@@ -31,7 +31,7 @@ pub trait Random {
 }
 
 /// The maximum number of samples for one result. A sample is rejected with a probability below one
-/// half, so a sound generator reaches the limit with a probability below 2^-64. The limit keeps a
+/// half, so a uniform generator reaches the limit with a probability below 2^-64. The limit keeps a
 /// broken generator (always zero, for example) from looping forever.
 const MAX_SAMPLES: u32 = 64;
 
@@ -81,7 +81,7 @@ pub struct SeededRandom {
 }
 
 impl SeededRandom {
-    /// A generator that starts from `seed`. All seeds are equally good, 0 too.
+    /// Creates a generator from `seed`. Any seed is valid, including 0.
     pub const fn new(seed: u64) -> Self {
         Self { state: seed }
     }
@@ -140,11 +140,11 @@ mod tests {
         }
 
         fn try_next_u64(&mut self) -> Result<u64, Infallible> {
-            unreachable!("numbers are made of 32 bits")
+            unreachable!("only 32-bit samples are requested")
         }
 
         fn try_fill_bytes(&mut self, _: &mut [u8]) -> Result<(), Infallible> {
-            unreachable!("numbers are made of 32 bits")
+            unreachable!("only 32-bit samples are requested")
         }
     }
 
@@ -157,16 +157,20 @@ mod tests {
     fn count_accepted(bound: u64, number: u64) -> u64 {
         let remainder = (1 << 32) % bound;
         let first = (number << 32).div_ceil(bound);
-        let after = ((number + 1) << 32).div_ceil(bound);
-        (first..after).filter(|sample| (sample * bound) % (1 << 32) >= remainder).count() as u64
+        let end = ((number + 1) << 32).div_ceil(bound);
+        (first..end).filter(|sample| (sample * bound) % (1 << 32) >= remainder).count() as u64
     }
 
     #[test]
     fn each_result_has_the_same_number_of_accepted_samples() {
         for bound in [3_u64 << 20, (1 << 31) + 1, u64::from(u32::MAX)] {
-            let share = (1 << 32) / bound;
+            let samples_per_result = (1 << 32) / bound;
             for number in [0, 1, bound / 2, bound - 1] {
-                assert_eq!(count_accepted(bound, number), share, "bound {bound}, number {number}");
+                assert_eq!(
+                    count_accepted(bound, number),
+                    samples_per_result,
+                    "bound {bound}, number {number}"
+                );
             }
         }
     }
@@ -192,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn the_edges_of_the_range_are_reached() {
+    fn the_lowest_and_highest_results_are_reachable() {
         assert_eq!(below(&mut ScriptedRng::new([u32::MAX]), 1), 0);
         assert_eq!(below(&mut ScriptedRng::new([u32::MAX]), u32::MAX), u32::MAX - 1);
         assert_eq!(below(&mut ScriptedRng::new([1, 0]), u32::MAX), 0);
@@ -200,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn a_generator_that_is_always_rejected_does_not_loop() {
+    fn sampling_terminates_if_every_sample_is_rejected() {
         let mut rng = ScriptedRng::new([0]);
         assert_eq!(below(&mut rng, 3), 0);
         assert_eq!(rng.calls, 64);
@@ -215,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn the_numbers_of_a_seed_never_change() {
+    fn seeded_output_matches_splitmix64_reference_values() {
         // Reference values from another implementation of SplitMix64.
         let mut random = SeededRandom::new(1_234_567);
         assert_eq!(random.next_u64(), 6_457_827_717_110_365_317);

@@ -1,4 +1,4 @@
-//! Tables with stable keys: [`Slab`], and [`Registry`], whose entries are also found by name.
+//! Tables with stable keys: [`Slab`], and [`Registry`], which is a slab with a hash index by name.
 //!
 //! The crate `slab` cannot reinsert an entry under its former key, which a rollback needs.
 
@@ -111,7 +111,7 @@ fn hash_name(hasher: &FixedState, name: &[u8]) -> u64 {
     hasher.finish()
 }
 
-/// Entries with distinct names, each with a key as in a [`Slab`].
+/// A [`Slab`] of entries with distinct names, and a hash index from name to key.
 #[derive(Debug)]
 pub(crate) struct Registry<T, N: ?Sized = str> {
     entries: Slab<T>,
@@ -218,7 +218,7 @@ impl<T: Named<N>, N: AsRef<[u8]> + ?Sized> Registry<T, N> {
         Some(entry)
     }
 
-    /// Restores a removed entry under the key that it had. Does nothing if the key is taken.
+    /// Reinserts a removed entry under its former key. Does nothing if the key is in use.
     pub(crate) fn restore(&mut self, key: u32, entry: T) {
         if self.entries.restore(key, entry) {
             self.add_to_index(key);
@@ -259,7 +259,7 @@ mod tests {
         let insert = |registry: &mut Registry<String>, name: &str| {
             registry.find_or_insert(name, || name.into())
         };
-        let names: Vec<String> = (0..100).map(|at| format!("name {at}")).collect();
+        let names: Vec<String> = (0..100).map(|index| format!("name {index}")).collect();
         for (key, name) in (0..).zip(&names) {
             assert_eq!(insert(&mut registry, name), key);
         }

@@ -1,4 +1,4 @@
-//! Stable sorting for paths that are not hot.
+//! Stable sorting for cold paths, with a small code size.
 //!
 //! Each call site of a slice's `sort_*` compiles a copy of the whole algorithm for its closure, and
 //! so does each `collect` into a `BTreeMap` or `BTreeSet`. These functions share one copy. The cost

@@ -164,7 +164,7 @@ impl ManualClock {
         self.timestamp = self.timestamp.saturating_add(ms);
     }
 
-    /// Sets the wall clock, as an operator or a time server may. The monotonic clock is unaffected.
+    /// Sets the wall clock, as an operator or NTP may. The monotonic clock is unaffected.
     pub const fn set_timestamp(&mut self, timestamp: Timestamp) {
         self.timestamp = timestamp;
     }
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn setting_the_wall_clock_leaves_the_monotonic_clock_alone() {
+    fn setting_the_wall_clock_does_not_change_the_monotonic_clock() {
         let mut clock = ManualClock::new(Timestamp(500));
         clock.advance(10);
         clock.set_timestamp(Timestamp(40));
@@ -219,7 +219,7 @@ mod tests {
         let first = clock.monotonic();
         assert!(first >= Monotonic(0));
         assert!(clock.monotonic() >= first);
-        // Later than the day on which this test was written, on any machine with a set clock.
+        // Holds on any machine whose wall clock is set: the timestamp is in November 2023.
         assert!(clock.timestamp() > Timestamp(1_700_000_000_000));
     }
 }

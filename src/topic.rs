@@ -17,7 +17,7 @@ use crate::error_code::ErrorCode;
 /// A topic's unique id (KIP-516): two topics of one cluster never share it, even if one was deleted
 /// before the other was created under the same name.
 ///
-/// As a string it is Kafka's form, the 16 bytes in URL-safe base64 without padding:
+/// Its string form is Kafka's, the 16 bytes in URL-safe base64 without padding:
 ///
 /// ```
 /// use kafka_coordination::TopicId;
@@ -83,7 +83,7 @@ impl From<TopicId> for Uuid {
     }
 }
 
-/// Writes Kafka's form: [`TEXT_LEN`](Self::TEXT_LEN) characters of URL-safe base64.
+/// Writes Kafka's string form: [`TEXT_LEN`](Self::TEXT_LEN) characters of URL-safe base64.
 impl fmt::Display for TopicId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let string = base64_id::encode(self.as_u128());
@@ -141,7 +141,7 @@ impl FromStr for TopicId {
     }
 }
 
-/// Stored as a string, in Kafka's form.
+/// Serialized in Kafka's string form.
 #[cfg(feature = "serde")]
 impl serde::Serialize for TopicId {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -156,7 +156,7 @@ impl<'de> serde::Deserialize<'de> for TopicId {
     }
 }
 
-/// A topic's name; cloning shares it, in O(1).
+/// A topic's name. It is reference-counted, so a clone is O(1).
 ///
 /// Any string is accepted. The host decides which names are legal for a new topic.
 #[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -301,7 +301,7 @@ pub struct TopicPartition {
 }
 
 impl TopicPartition {
-    /// Partition number `partition` of `topic`.
+    /// Creates the pair of a topic name and a partition index.
     pub fn new(topic: impl Into<TopicName>, partition: i32) -> Self {
         Self { topic: topic.into(), partition }
     }
@@ -325,7 +325,7 @@ pub struct TopicIdPartition {
 }
 
 impl TopicIdPartition {
-    /// Partition number `partition` of the topic with this id.
+    /// Creates the pair of a topic id and a partition index.
     pub const fn new(topic_id: TopicId, partition: i32) -> Self {
         Self { topic_id, partition }
     }
@@ -349,7 +349,7 @@ mod tests {
     const ID: TopicId = TopicId::from_u128(0x0011_2233_4455_6677_8899_aabb_ccdd_eeff);
 
     #[test]
-    fn ids_are_written_as_kafka_writes_them() {
+    fn ids_display_as_url_safe_base64() {
         assert_eq!(TopicId::ZERO.to_string(), "AAAAAAAAAAAAAAAAAAAAAA");
         assert_eq!(TopicId::from_u128(1).to_string(), "AAAAAAAAAAAAAAAAAAAAAQ");
         assert_eq!(TopicId::from_u128(u128::MAX).to_string(), "_____________________w");
@@ -419,12 +419,16 @@ mod tests {
         let constants = [0xc0ac_29b7_c97c_50dd_u64, 0x3f84_d5b5_b547_0917];
         for constant in constants.into_iter().flat_map(|word| [word, word.swap_bytes()]) {
             let hashes = |id: fn(u64, u64) -> Uuid| {
-                let ids = (0..1000).map(move |at| TopicId::from(id(constant, at)));
+                let ids = (0..1000).map(move |index| TopicId::from(id(constant, index)));
                 let hashes = ids.map(|id| id.seeded_hash(&FixedState::with_seed(7)));
                 hashes.collect::<alloc::collections::BTreeSet<_>>().len()
             };
             assert_eq!(hashes(Uuid::from_u64_pair), 1000, "{constant:x}");
-            assert_eq!(hashes(|word, at| Uuid::from_u64_pair(at, word)), 1000, "{constant:x}");
+            assert_eq!(
+                hashes(|word, index| Uuid::from_u64_pair(index, word)),
+                1000,
+                "{constant:x}"
+            );
         }
     }
 
@@ -448,7 +452,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_are_written_with_their_topic() {
+    fn partitions_display_their_topic_and_index() {
         assert_eq!(TopicPartition::new("orders", 3).to_string(), "orders-3");
         assert_eq!(TopicIdPartition::new(ID, 3).to_string(), "ABEiM0RVZneImaq7zN3u_w:3");
     }

@@ -19,7 +19,7 @@ use kafka_coordination::{Timestamp, TopicId};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-fn bytes(hex: &str) -> Vec<u8> {
+fn from_hex(hex: &str) -> Vec<u8> {
     let digits: String = hex.chars().filter(|digit| !digit.is_whitespace()).collect();
     (0..digits.len())
         .step_by(2)
@@ -34,7 +34,7 @@ fn encoded(encode: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
 }
 
 /// A streams group at epoch 3, with an empty list of assignment configs and defaults otherwise.
-fn streams() -> StreamsGroupMetadataValue {
+fn streams_metadata() -> StreamsGroupMetadataValue {
     StreamsGroupMetadataValue {
         epoch: 3,
         metadata_hash: 0,
@@ -55,7 +55,7 @@ fn a_key_encodes_the_record_type_and_the_group_id() {
     ];
     for (record_type, key_type) in types {
         let key = GroupRecordKey { record_type, group_id: "consumer" };
-        let expected = bytes(&format!("{key_type} 0008 636f6e73756d6572"));
+        let expected = from_hex(&format!("{key_type} 0008 636f6e73756d6572"));
         assert_eq!(encoded(|out| key.encode(out).unwrap()), expected);
         assert_eq!(GroupRecordKey::decode(&expected), Ok(key));
     }
@@ -90,15 +90,15 @@ fn a_consumer_groups_hash_is_a_tagged_field_omitted_if_0() {
         [(0, "0000 0000000b 00"), (1, "0000 0000000b 01 00 08 0000000000000001")]
     {
         let value = ConsumerGroupMetadataValue { epoch: 11, metadata_hash };
-        assert_eq!(encoded(|out| value.encode(out)), bytes(hex));
-        assert_eq!(ConsumerGroupMetadataValue::decode(&bytes(hex)), Ok(value));
+        assert_eq!(encoded(|out| value.encode(out)), from_hex(hex));
+        assert_eq!(ConsumerGroupMetadataValue::decode(&from_hex(hex)), Ok(value));
     }
 }
 
 #[test]
 fn a_share_groups_hash_is_always_encoded() {
     let value = ShareGroupMetadataValue { epoch: 11, metadata_hash: 1 };
-    let expected = bytes("0000 0000000b 0000000000000001 00");
+    let expected = from_hex("0000 0000000b 0000000000000001 00");
     assert_eq!(encoded(|out| value.encode(out)), expected);
     assert_eq!(ShareGroupMetadataValue::decode(&expected), Ok(value));
 }
@@ -106,8 +106,9 @@ fn a_share_groups_hash_is_always_encoded() {
 #[test]
 fn a_streams_group_encodes_only_non_default_tagged_fields() {
     let uncertain =
-        StreamsGroupMetadataValue { stored_description_topology_epoch: -2, ..streams() };
-    let stored = StreamsGroupMetadataValue { stored_description_topology_epoch: 9, ..streams() };
+        StreamsGroupMetadataValue { stored_description_topology_epoch: -2, ..streams_metadata() };
+    let stored =
+        StreamsGroupMetadataValue { stored_description_topology_epoch: 9, ..streams_metadata() };
     let config = AssignmentConfig { key: "num.standby.replicas".into(), value: "0".into() };
     let full = StreamsGroupMetadataValue {
         metadata_hash: -4_393_777_982_459_830_161,
@@ -117,11 +118,11 @@ fn a_streams_group_encodes_only_non_default_tagged_fields() {
         ..stored
     };
     let cases = [
-        (streams(), "0000 00000003 0000000000000000 01 01 01 01"),
+        (streams_metadata(), "0000 00000003 0000000000000000 01 01 01 01"),
         (uncertain, "0000 00000003 0000000000000000 02 01 01 01 02 04 fffffffe"),
         (stored, "0000 00000003 0000000000000000 02 01 01 01 02 04 00000009"),
         (
-            StreamsGroupMetadataValue { last_assignment_configs: None, ..streams() },
+            StreamsGroupMetadataValue { last_assignment_configs: None, ..streams_metadata() },
             "0000 00000003 0000000000000000 00",
         ),
         (
@@ -131,31 +132,33 @@ fn a_streams_group_encodes_only_non_default_tagged_fields() {
         ),
     ];
     for (value, hex) in cases {
-        assert_eq!(encoded(|out| value.encode(out)), bytes(hex));
-        assert_eq!(StreamsGroupMetadataValue::decode(&bytes(hex)), Ok(value));
+        assert_eq!(encoded(|out| value.encode(out)), from_hex(hex));
+        assert_eq!(StreamsGroupMetadataValue::decode(&from_hex(hex)), Ok(value));
     }
 }
 
 #[test]
 fn unknown_fields_are_skipped() {
-    let consumer = bytes("0000 0000000b 02 00 08 0000000000000001 05 02 abcd");
+    let consumer = from_hex("0000 0000000b 02 00 08 0000000000000001 05 02 abcd");
     let value = ConsumerGroupMetadataValue { epoch: 11, metadata_hash: 1 };
     assert_eq!(ConsumerGroupMetadataValue::decode(&consumer), Ok(value));
-    let share = bytes("0000 0000000b 0000000000000001 01 00 01 ff");
+    let share = from_hex("0000 0000000b 0000000000000001 01 00 01 ff");
     let value = ShareGroupMetadataValue { epoch: 11, metadata_hash: 1 };
     assert_eq!(ShareGroupMetadataValue::decode(&share), Ok(value));
     // Unknown tags in the value itself, and in one of its assignment configs.
-    let value = bytes("0000 00000003 0000000000000000 02 01 07 02 02 6b 01 01 00 00 04 01 00");
+    let value = from_hex("0000 00000003 0000000000000000 02 01 07 02 02 6b 01 01 00 00 04 01 00");
     let config = AssignmentConfig { key: "k".into(), value: String::new() };
-    let expected =
-        StreamsGroupMetadataValue { last_assignment_configs: Some(vec![config]), ..streams() };
+    let expected = StreamsGroupMetadataValue {
+        last_assignment_configs: Some(vec![config]),
+        ..streams_metadata()
+    };
     assert_eq!(StreamsGroupMetadataValue::decode(&value), Ok(expected));
 }
 
 #[test]
 fn malformed_records_return_specific_errors() {
     use GroupRecordError as E;
-    let consumer = |hex: &str| ConsumerGroupMetadataValue::decode(&bytes(hex)).unwrap_err();
+    let consumer = |hex: &str| ConsumerGroupMetadataValue::decode(&from_hex(hex)).unwrap_err();
     assert_eq!(consumer("0001 0000000b 00"), E::Version { version: 1 });
     assert_eq!(consumer("ffff 0000000b 00"), E::Version { version: -1 });
     assert_eq!(consumer("0000 0000000b 00 00"), E::Trailing { bytes: 1 });
@@ -174,7 +177,7 @@ fn malformed_records_return_specific_errors() {
     assert_eq!(consumer(last_twice), E::TagOrder { tag: u32::MAX });
 
     let streams = |tags: &str| {
-        let value = bytes(&format!("0000 00000003 0000000000000000 {tags}"));
+        let value = from_hex(&format!("0000 00000003 0000000000000000 {tags}"));
         StreamsGroupMetadataValue::decode(&value).unwrap_err()
     };
     assert_eq!(streams("02 02 04 00000001 00 04 00000001"), E::TagOrder { tag: 0 });
@@ -185,7 +188,7 @@ fn malformed_records_return_specific_errors() {
     assert_eq!(streams("01 01 04 02 00 01 00"), E::Length);
     assert_eq!(streams("01 01 05 02 02 ff 01 00"), E::Text);
 
-    let key = |hex: &str| GroupRecordKey::decode(&bytes(hex)).map(|_| ()).unwrap_err();
+    let key = |hex: &str| GroupRecordKey::decode(&from_hex(hex)).map(|_| ()).unwrap_err();
     assert_eq!(key("0003 ffff"), E::Length);
     assert_eq!(key("0003 0002 61"), E::Truncated);
     assert_eq!(key("0003 0001 61 62"), E::Trailing { bytes: 1 });
@@ -200,21 +203,21 @@ fn truncated_values_are_rejected() {
         validated_topology_epoch: 1,
         last_assignment_configs: Some(vec![config.clone(), config]),
         failed_description_topology_epoch: 2,
-        ..streams()
+        ..streams_metadata()
     };
-    let whole = encoded(|out| value.encode(out));
-    for length in 0..whole.len() {
-        assert!(StreamsGroupMetadataValue::decode(&whole[..length]).is_err(), "{length}");
+    let value_bytes = encoded(|out| value.encode(out));
+    for length in 0..value_bytes.len() {
+        assert!(StreamsGroupMetadataValue::decode(&value_bytes[..length]).is_err(), "{length}");
     }
-    let whole =
+    let value_bytes =
         encoded(|out| ConsumerGroupMetadataValue { epoch: 1, metadata_hash: 2 }.encode(out));
-    for length in 0..whole.len() {
-        assert!(ConsumerGroupMetadataValue::decode(&whole[..length]).is_err(), "{length}");
+    for length in 0..value_bytes.len() {
+        assert!(ConsumerGroupMetadataValue::decode(&value_bytes[..length]).is_err(), "{length}");
     }
 }
 
 prop_compose! {
-    fn any_streams()(
+    fn any_streams_metadata()(
         epoch in any::<i32>(),
         metadata_hash in any::<i64>(),
         epochs in any::<[i32; 3]>(),
@@ -236,21 +239,21 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn values_round_trip(value in any_streams()) {
+    fn values_round_trip(value in any_streams_metadata()) {
         let (epoch, metadata_hash) = (value.epoch, value.metadata_hash);
-        let whole = encoded(|out| value.encode(out));
-        prop_assert_eq!(StreamsGroupMetadataValue::decode(&whole), Ok(value));
+        let value_bytes = encoded(|out| value.encode(out));
+        prop_assert_eq!(StreamsGroupMetadataValue::decode(&value_bytes), Ok(value));
         let consumer = ConsumerGroupMetadataValue { epoch, metadata_hash };
-        let whole = encoded(|out| consumer.encode(out));
-        prop_assert_eq!(ConsumerGroupMetadataValue::decode(&whole), Ok(consumer));
+        let value_bytes = encoded(|out| consumer.encode(out));
+        prop_assert_eq!(ConsumerGroupMetadataValue::decode(&value_bytes), Ok(consumer));
         let share = ShareGroupMetadataValue { epoch, metadata_hash };
-        let whole = encoded(|out| share.encode(out));
-        prop_assert_eq!(ShareGroupMetadataValue::decode(&whole), Ok(share));
+        let value_bytes = encoded(|out| share.encode(out));
+        prop_assert_eq!(ShareGroupMetadataValue::decode(&value_bytes), Ok(share));
     }
 
     /// Corrupt bytes are rejected, or decode to a value whose encoding is no longer than the input.
     #[test]
-    fn any_bytes_are_rejected_or_decoded(value in any_streams(), at in any::<prop::sample::Index>(), byte in any::<u8>(), random_bytes in vec(any::<u8>(), 0..100)) {
+    fn any_bytes_are_rejected_or_decoded(value in any_streams_metadata(), at in any::<prop::sample::Index>(), byte in any::<u8>(), random_bytes in vec(any::<u8>(), 0..100)) {
         let mut corrupted = encoded(|out| value.encode(out));
         let at = at.index(corrupted.len());
         corrupted[at] = byte;
@@ -267,7 +270,7 @@ proptest! {
 
 #[test]
 fn a_key_that_is_not_utf_8_round_trips() {
-    let key = bytes("0001 0002 67ff 0001 78 00000005");
+    let key = from_hex("0001 0002 67ff 0001 78 00000005");
     let record = GroupRecord::decode(&key, None).unwrap();
     assert_eq!(record.group_id().to_string(), "g\u{fffd}");
     assert_eq!(encoded(|out| record.encode_key(out).unwrap()), key);
@@ -301,8 +304,8 @@ fn a_string_too_long_for_a_record_is_rejected_and_nothing_written() {
 #[test]
 fn array_lengths_are_checked_against_the_remaining_bytes() {
     // A classic group claims 2^31 - 1 members, and a member claims as many topics.
-    let group = bytes("0003 0000 00000000 ffff ffff 0000000000000000 7fffffff 0000");
-    let member = bytes("0000 00 00 01 01 ffffffff07 00");
+    let group = from_hex("0003 0000 00000000 ffff ffff 0000000000000000 7fffffff 0000");
+    let member = from_hex("0000 00 00 01 01 ffffffff07 00");
     let memory = allocation_counter::measure(|| {
         let read = |key: &[u8], value| GroupRecord::decode(key, Some(value)).err();
         let truncated = Some(GroupRecordError::Truncated);

@@ -1,5 +1,6 @@
-//! The project's rules: the source does no I/O, imports follow the layering, and the examples in
-//! the docs compile without relying on hidden lines.
+//! Checks of the repository's structure and docs: the library does no I/O, imports follow the
+//! layering, doc examples compile without relying on hidden lines, and the docs and diagrams match
+//! the code.
 #![allow(
     clippy::cast_precision_loss,
     clippy::indexing_slicing,
@@ -14,12 +15,12 @@
 mod call_paths;
 #[path = "house/deviations.rs"]
 mod deviations;
-#[path = "house/diagram.rs"]
-mod diagram;
 #[path = "house/group_imports.rs"]
 mod group_imports;
-#[path = "house/pictures.rs"]
-mod pictures;
+#[path = "house/state_diagrams.rs"]
+mod state_diagrams;
+#[path = "house/svg.rs"]
+mod svg;
 
 use kafka_coordination::fetch::{
     CacheConfig, CacheStats, FetchAnswer, FetchCache, FetchContext, FetchPartition, FetchRequest,
@@ -55,12 +56,12 @@ use kafka_coordination::{
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The state machines. None imports another.
-const MACHINES: [&str; 8] =
+/// The modules that are state machines. None imports another.
+const STATE_MACHINES: [&str; 8] =
     ["fetch", "lifecycle", "partition", "producer", "kraft", "group", "topology", "transaction"];
 
 /// Returns the relative path and the contents of each Rust file under a directory.
-fn files(root: &Path) -> Vec<(PathBuf, String)> {
+fn rust_files(root: &Path) -> Vec<(PathBuf, String)> {
     let mut found = Vec::new();
     let mut directories = vec![root.to_path_buf()];
     while let Some(directory) = directories.pop() {
@@ -80,8 +81,8 @@ fn files(root: &Path) -> Vec<(PathBuf, String)> {
     found
 }
 
-fn source() -> Vec<(PathBuf, String)> {
-    files(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"))
+fn source_files() -> Vec<(PathBuf, String)> {
+    rust_files(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"))
 }
 
 /// The lines that are compiled into the library, numbered from 1. Excludes comments, and everything
@@ -95,26 +96,27 @@ fn library_lines(contents: &str) -> impl Iterator<Item = (usize, &str)> {
 
 /// Whether `line` contains `word` as a whole word.
 fn has_word(line: &str, word: &str) -> bool {
-    let part = |c: char| c.is_alphanumeric() || c == '_';
-    line.match_indices(word)
-        .any(|(at, _)| !line[..at].ends_with(part) && !line[at + word.len()..].starts_with(part))
+    let is_word_char = |c: char| c.is_alphanumeric() || c == '_';
+    line.match_indices(word).any(|(at, _)| {
+        !line[..at].ends_with(is_word_char) && !line[at + word.len()..].starts_with(is_word_char)
+    })
 }
 
 /// The lines that use the standard library without a preceding `#[cfg]` for the feature `std`.
 fn ungated_std(contents: &str) -> Vec<usize> {
     let mut gated = false;
     let mut found = Vec::new();
-    for (number, line) in library_lines(contents) {
+    for (line_number, line) in library_lines(contents) {
         if line.starts_with("#[") {
             gated |= line.starts_with("#[cfg(")
                 && line.contains("feature = \"std\"")
                 && !line.contains("not(");
             continue;
         }
-        let names_std =
+        let uses_std =
             has_word(line, "std") && (line.contains("std::") || line == "extern crate std;");
-        if names_std && !gated {
-            found.push(number);
+        if uses_std && !gated {
+            found.push(line_number);
         }
         gated = false;
     }
@@ -123,28 +125,28 @@ fn ungated_std(contents: &str) -> Vec<usize> {
 
 /// The lines of a file in `src` that import a module of the same or a higher level.
 fn layering_violations(path: &Path, contents: &str) -> Vec<usize> {
-    let top =
+    let top_module =
         path.components().next().unwrap().as_os_str().to_str().unwrap().trim_end_matches(".rs");
-    if top == "lib" || top == "wire" {
+    if top_module == "lib" || top_module == "wire" {
         return Vec::new();
     }
-    let forbidden: Vec<String> = MACHINES
+    let forbidden: Vec<String> = STATE_MACHINES
         .iter()
-        .filter(|_| top != "broker")
+        .filter(|_| top_module != "broker")
         .chain(&["broker", "wire"])
-        .filter(|&&module| module != top)
+        .filter(|&&module| module != top_module)
         .map(|module| format!("crate::{module}"))
         .collect();
     let lines = library_lines(contents)
         .filter(|(_, line)| forbidden.iter().any(|module| has_word(line, module)));
-    lines.map(|(number, _)| number).collect()
+    lines.map(|(line_number, _)| line_number).collect()
 }
 
 /// The number of columns of code that a page of the rendered docs shows.
 const CODE_WIDTH: usize = 96;
 
 /// The prefixes of the lines that a doc example may hide: the `main` function around it.
-const HIDDEN: [&str; 7] = [
+const ALLOWED_HIDDEN_LINES: [&str; 7] = [
     "# Ok::<(), ",
     "# fn main() -> Result<(), Box<dyn std::error::Error>> {",
     "# fn main() {}",
@@ -163,48 +165,48 @@ fn bad_code_lines<'a>(
 ) -> Vec<usize> {
     let mut language = None;
     let mut found = Vec::new();
-    for (number, line) in markdown {
+    for (line_number, line) in markdown {
         if let Some(fence) = line.trim_start().strip_prefix("```") {
             language = if language.is_none() { Some(fence) } else { None };
             if fence.contains("ignore") {
-                found.push(number);
+                found.push(line_number);
             }
         } else if let Some(language) = language {
             let is_rust = !["sh", "text", "toml"].contains(&language);
             let code = line.trim();
-            let is_faulty = if is_rust && (code == "#" || code.starts_with("# ")) {
+            let is_bad = if is_rust && (code == "#" || code.starts_with("# ")) {
                 !hidden.iter().any(|allowed| code.starts_with(allowed))
             } else {
                 line.chars().count() > CODE_WIDTH
             };
-            if is_faulty {
-                found.push(number);
+            if is_bad {
+                found.push(line_number);
             }
         }
     }
     found
 }
 
-fn numbered(contents: &str) -> impl Iterator<Item = (usize, &str)> {
+fn numbered_lines(contents: &str) -> impl Iterator<Item = (usize, &str)> {
     contents.lines().enumerate().map(|(index, line)| (index + 1, line))
 }
 
 /// The Markdown in the doc comments of a Rust file.
-fn docs(contents: &str) -> impl Iterator<Item = (usize, &str)> {
-    numbered(contents).filter_map(|(number, line)| {
+fn doc_comment_lines(contents: &str) -> impl Iterator<Item = (usize, &str)> {
+    numbered_lines(contents).filter_map(|(line_number, line)| {
         let line = line.trim_start();
         if line.contains("doc = \"```") {
             // A fence that depends on a feature appears twice.
-            return (!line.contains("not(")).then_some((number, "```"));
+            return (!line.contains("not(")).then_some((line_number, "```"));
         }
         let doc = line.strip_prefix("//!").or_else(|| line.strip_prefix("///"))?;
-        Some((number, doc.strip_prefix(' ').unwrap_or(doc)))
+        Some((line_number, doc.strip_prefix(' ').unwrap_or(doc)))
     })
 }
 
 #[test]
 fn std_is_only_used_with_the_std_feature() {
-    for (path, contents) in source() {
+    for (path, contents) in source_files() {
         // All of `wire` is gated by a feature that enables `std`.
         if !path.starts_with("wire") {
             assert_eq!(
@@ -219,7 +221,7 @@ fn std_is_only_used_with_the_std_feature() {
 
 #[test]
 fn no_state_machine_imports_another_or_the_wire_module() {
-    for (path, contents) in source() {
+    for (path, contents) in source_files() {
         assert_eq!(
             layering_violations(&path, &contents),
             Vec::<usize>::new(),
@@ -232,13 +234,17 @@ fn no_state_machine_imports_another_or_the_wire_module() {
 /// The compiler checks the examples with their hidden lines, as doc tests.
 #[test]
 fn doc_examples_hide_no_required_lines() {
-    for (path, contents) in source() {
-        let found = bad_code_lines(docs(&contents), &HIDDEN);
+    for (path, contents) in source_files() {
+        let found = bad_code_lines(doc_comment_lines(&contents), &ALLOWED_HIDDEN_LINES);
         assert_eq!(found, Vec::<usize>::new(), "lines of src/{}", path.display());
     }
     // A rendered README shows hidden lines, so none is allowed.
     let readme = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("README.md"));
-    assert_eq!(bad_code_lines(numbered(&readme.unwrap()), &[]), Vec::<usize>::new(), "README.md");
+    assert_eq!(
+        bad_code_lines(numbered_lines(&readme.unwrap()), &[]),
+        Vec::<usize>::new(),
+        "README.md"
+    );
 }
 
 #[test]
@@ -278,7 +284,7 @@ fn layering_violations_are_detected() {
 
 #[test]
 fn bad_code_lines_are_detected() {
-    let found = |contents: &str| bad_code_lines(docs(contents), &HIDDEN);
+    let found = |contents: &str| bad_code_lines(doc_comment_lines(contents), &ALLOWED_HIDDEN_LINES);
     let wide = "x".repeat(CODE_WIDTH + 1);
     assert_eq!(found("/// ```\n/// # use a::B;\n/// let b = B;\n/// ```\n"), [2]);
     assert_eq!(found("//! # Title\n//! ```\n//! #\n//! # Ok::<(), E>(())\n//! ```\n"), [3]);
@@ -288,7 +294,10 @@ fn bad_code_lines_are_detected() {
     let other = "#[cfg_attr(not(feature = \"std\"), doc = \"```text\")]";
     assert_eq!(found(&format!("{fence}\n{other}\n/// # use a::B;\n/// ```\n/// # Title\n")), [3]);
     assert_eq!(found(&format!("/// ```\n/// {}\n/// ```\n", &wide[1..])), Vec::<usize>::new());
-    assert_eq!(bad_code_lines(numbered("```rust\n# Ok::<(), E>(())\n```\n# Title"), &[]), [2]);
+    assert_eq!(
+        bad_code_lines(numbered_lines("```rust\n# Ok::<(), E>(())\n```\n# Title"), &[]),
+        [2]
+    );
 }
 
 /// Compiles only for types that may be sent to and shared with other threads.

@@ -15,29 +15,29 @@ use std::collections::{BTreeMap, BTreeSet};
 /// One change. There are few ids and names, so that changes often affect the same topic or broker.
 #[derive(Clone, Debug)]
 enum Change {
-    Create {
+    CreateTopic {
         id: u128,
         name: &'static str,
     },
-    Delete {
+    DeleteTopic {
         id: u128,
     },
     /// Adds a partition whose index is the next free index plus `gap`.
-    Add {
+    AddPartition {
         id: u128,
         gap: i32,
         replicas: Vec<i32>,
     },
-    Move {
+    SetReplicas {
         id: u128,
         partition: i32,
         replicas: Vec<i32>,
     },
-    Register {
+    RegisterBroker {
         broker: i32,
         rack: Option<&'static str>,
     },
-    Unregister {
+    UnregisterBroker {
         broker: i32,
     },
 }
@@ -50,13 +50,13 @@ fn change() -> impl Strategy<Value = Change> {
     let broker = || prop_oneof![19 => 0..4, 1 => Just(-1)];
     let replicas = || prop::collection::vec(broker(), 0..3);
     prop_oneof![
-        3 => (id(), name).prop_map(|(id, name)| Change::Create { id, name }),
-        1 => id().prop_map(|id| Change::Delete { id }),
-        3 => (id(), gap, replicas()).prop_map(|(id, gap, replicas)| Change::Add { id, gap, replicas }),
+        3 => (id(), name).prop_map(|(id, name)| Change::CreateTopic { id, name }),
+        1 => id().prop_map(|id| Change::DeleteTopic { id }),
+        3 => (id(), gap, replicas()).prop_map(|(id, gap, replicas)| Change::AddPartition { id, gap, replicas }),
         2 => (id(), -1..3, replicas())
-            .prop_map(|(id, partition, replicas)| Change::Move { id, partition, replicas }),
-        2 => (broker(), rack).prop_map(|(broker, rack)| Change::Register { broker, rack }),
-        1 => broker().prop_map(|broker| Change::Unregister { broker }),
+            .prop_map(|(id, partition, replicas)| Change::SetReplicas { id, partition, replicas }),
+        2 => (broker(), rack).prop_map(|(broker, rack)| Change::RegisterBroker { broker, rack }),
+        1 => broker().prop_map(|broker| Change::UnregisterBroker { broker }),
     ]
 }
 
@@ -76,33 +76,33 @@ struct Model {
 
 impl Model {
     /// Applies the change. Returns `None` if it is invalid.
-    fn change(&mut self, change: &Change, touched: &mut BTreeSet<u128>) -> Option<()> {
+    fn change(&mut self, change: &Change, changed_topics: &mut BTreeSet<u128>) -> Option<()> {
         let is_valid = |replicas: &[i32]| {
             let distinct: BTreeSet<_> = replicas.iter().collect();
             distinct.len() == replicas.len() && replicas.iter().all(|&broker| broker >= 0)
         };
         match change {
-            Change::Create { id, name } => {
+            Change::CreateTopic { id, name } => {
                 let name_is_free = self.topics.values().all(|topic| topic.name != *name);
                 if *id == 0 || name.is_empty() || self.topics.contains_key(id) || !name_is_free {
                     return None;
                 }
                 self.topics.insert(*id, ModelTopic { name, partitions: Vec::new() });
-                touched.insert(*id);
+                changed_topics.insert(*id);
             }
-            Change::Delete { id } => {
+            Change::DeleteTopic { id } => {
                 self.topics.remove(id)?;
-                touched.insert(*id);
+                changed_topics.insert(*id);
             }
-            Change::Add { id, gap, replicas } => {
+            Change::AddPartition { id, gap, replicas } => {
                 let topic = self.topics.get_mut(id)?;
                 if *gap != 0 || !is_valid(replicas) {
                     return None;
                 }
                 topic.partitions.push(replicas.clone());
-                touched.insert(*id);
+                changed_topics.insert(*id);
             }
-            Change::Move { id, partition, replicas } => {
+            Change::SetReplicas { id, partition, replicas } => {
                 let partition = usize::try_from(*partition).ok()?;
                 let slot = self.topics.get_mut(id)?.partitions.get_mut(partition)?;
                 if !is_valid(replicas) {
@@ -110,16 +110,16 @@ impl Model {
                 }
                 if slot != replicas {
                     slot.clone_from(replicas);
-                    touched.insert(*id);
+                    changed_topics.insert(*id);
                 }
             }
-            Change::Register { broker, rack } => {
+            Change::RegisterBroker { broker, rack } => {
                 if *broker < 0 {
                     return None;
                 }
                 self.brokers.insert(*broker, *rack);
             }
-            Change::Unregister { broker } => {
+            Change::UnregisterBroker { broker } => {
                 self.brokers.remove(broker)?;
             }
         }
@@ -135,21 +135,21 @@ impl Model {
 ///
 /// Returns the delta and, if all changes are valid, the new model and the ids of the changed
 /// topics.
-fn run(
+fn apply_to_model(
     model: &Model,
     offset: i64,
     changes: &[Change],
 ) -> (ImageDelta, Option<(Model, BTreeSet<u128>)>) {
     let mut delta = ImageDelta::new(offset);
     let mut next = model.clone();
-    let mut touched = BTreeSet::new();
+    let mut changed_topics = BTreeSet::new();
     let mut is_valid = offset >= model.offset;
     next.offset = offset;
     for change in changes {
         match change {
-            Change::Create { id, name } => delta.create_topic(TopicId::from_u128(*id), *name),
-            Change::Delete { id } => delta.delete_topic(TopicId::from_u128(*id)),
-            Change::Add { id, gap, replicas } => {
+            Change::CreateTopic { id, name } => delta.create_topic(TopicId::from_u128(*id), *name),
+            Change::DeleteTopic { id } => delta.delete_topic(TopicId::from_u128(*id)),
+            Change::AddPartition { id, gap, replicas } => {
                 let count = next.topics.get(id).map_or(0, |topic| topic.partitions.len());
                 delta.add_partition(
                     TopicId::from_u128(*id),
@@ -157,15 +157,15 @@ fn run(
                     replicas,
                 )
             }
-            Change::Move { id, partition, replicas } => {
+            Change::SetReplicas { id, partition, replicas } => {
                 delta.set_replicas(TopicId::from_u128(*id), *partition, replicas)
             }
-            Change::Register { broker, rack } => delta.register_broker(*broker, *rack),
-            Change::Unregister { broker } => delta.unregister_broker(*broker),
+            Change::RegisterBroker { broker, rack } => delta.register_broker(*broker, *rack),
+            Change::UnregisterBroker { broker } => delta.unregister_broker(*broker),
         };
-        is_valid = is_valid && next.change(change, &mut touched).is_some();
+        is_valid = is_valid && next.change(change, &mut changed_topics).is_some();
     }
-    (delta, is_valid.then_some((next, touched)))
+    (delta, is_valid.then_some((next, changed_topics)))
 }
 
 /// Asserts that the image and the model agree on every query.
@@ -203,9 +203,9 @@ fn assert_difference(
     changes: &ImageChanges,
     before: &Model,
     after: &Model,
-    touched: &BTreeSet<u128>,
+    changed_topics: &BTreeSet<u128>,
 ) {
-    let listed = |topics: &[ChangedTopic]| -> Vec<(u128, String)> {
+    let ids_and_names = |topics: &[ChangedTopic]| -> Vec<(u128, String)> {
         topics.iter().map(|topic| (topic.id.as_u128(), topic.name.to_string())).collect()
     };
     let only_in = |one: &Model, other: &Model| -> Vec<(u128, String)> {
@@ -215,15 +215,16 @@ fn assert_difference(
         missing.map(|(&id, topic)| (id, topic.name.to_owned())).collect()
     };
     let created = only_in(after, before);
-    assert_eq!(listed(changes.created()), created);
-    assert_eq!(listed(changes.deleted()), only_in(before, after));
+    assert_eq!(ids_and_names(changes.created()), created);
+    assert_eq!(ids_and_names(changes.deleted()), only_in(before, after));
     let remaining = after.topics.iter().map(|(&id, topic)| (id, topic.name.to_owned()));
-    let expected = remaining.filter(|topic| touched.contains(&topic.0) && !created.contains(topic));
-    assert_eq!(listed(changes.changed()), expected.collect::<Vec<_>>());
+    let expected =
+        remaining.filter(|topic| changed_topics.contains(&topic.0) && !created.contains(topic));
+    assert_eq!(ids_and_names(changes.changed()), expected.collect::<Vec<_>>());
     for (id, topic) in &after.topics {
         let differs =
             before.topics.get(id).is_some_and(|old| old.name == topic.name && old != topic);
-        assert!(!differs || touched.contains(id), "topic {id} differs and is not reported");
+        assert!(!differs || changed_topics.contains(id), "topic {id} differs and is not reported");
     }
     let racks: Vec<i32> =
         (0..5).filter(|&broker| before.rack(broker) != after.rack(broker)).collect();
@@ -240,11 +241,11 @@ proptest! {
         let mut history = Vec::new();
         for (step, changes) in deltas {
             history.push((image.clone(), model.clone()));
-            let (delta, outcome) = run(&model, model.offset + step, &changes);
+            let (delta, outcome) = apply_to_model(&model, model.offset + step, &changes);
             let result = image.apply(&delta);
             prop_assert_eq!(result.is_ok(), outcome.is_some(), "{:?}", result);
-            if let (Ok(changes), Some((next, touched))) = (result, outcome) {
-                assert_difference(&changes, &model, &next, &touched);
+            if let (Ok(changes), Some((next, changed_topics))) = (result, outcome) {
+                assert_difference(&changes, &model, &next, &changed_topics);
                 model = next;
             }
             assert_same(&image, &model);
@@ -255,7 +256,7 @@ proptest! {
     }
 }
 
-fn cluster(topics: u128) -> ClusterImage {
+fn image_with_topics(topics: u128) -> ClusterImage {
     let mut delta = ImageDelta::new(1);
     for n in 1..=topics {
         let id = TopicId::from_u128(n);
@@ -273,15 +274,15 @@ fn cluster(topics: u128) -> ClusterImage {
 
 #[test]
 fn cloning_an_image_allocates_nothing() {
-    let image = cluster(1_000);
-    let cost = allocation_counter::measure(|| drop(image.clone()));
-    assert_eq!(cost.count_total, 0);
+    let image = image_with_topics(1_000);
+    let allocations = allocation_counter::measure(|| drop(image.clone()));
+    assert_eq!(allocations.count_total, 0);
 }
 
 /// Returns the bytes that one delta allocates on an image of `topics` topics, while a reader holds
 /// the previous image.
 fn bytes_for_a_delta(topics: u128) -> u64 {
-    let mut image = cluster(topics);
+    let mut image = image_with_topics(topics);
     let (before, middle) = (image.clone(), TopicId::from_u128(topics / 2));
     let created = TopicId::from_u128(topics + 1);
     let mut delta = ImageDelta::new(2);
@@ -290,21 +291,21 @@ fn bytes_for_a_delta(topics: u128) -> u64 {
         0,
         &[1],
     );
-    let cost = allocation_counter::measure(|| {
+    let allocations = allocation_counter::measure(|| {
         let changes = image.apply(&delta).unwrap();
         assert_eq!((changes.changed().len(), changes.created().len()), (1, 1));
     });
     assert_eq!(before.topic_by_id(middle).unwrap().replicas(1), Some(&[2][..]));
     assert_eq!(image.topic_by_id(middle).unwrap().replicas(1), Some(&[3][..]));
-    cost.bytes_total
+    allocations.bytes_total
 }
 
 #[test]
 fn a_delta_on_100_000_topics_does_not_copy_them() {
     let small = bytes_for_a_delta(1_000);
     let large = bytes_for_a_delta(100_000);
-    // Bytes grow with the depth of the tree, 10 levels against 17; a copy would take 100 times as
-    // many.
+    // The allocated bytes grow with the depth of the image's tree, from 10 to 17 levels. A full
+    // copy would allocate 100 times as much.
     assert!(large < 2 * small + 1_024, "{small} bytes on 1,000 topics, {large} on 100,000");
     assert!(large < 64 * 1_024, "{large} bytes");
 }
@@ -321,6 +322,6 @@ fn changing_one_of_10_000_partitions_does_not_copy_the_others() {
     assert!(image.apply(&delta).is_ok());
     let mut delta = ImageDelta::new(2);
     delta.set_replicas(id, 5_000, &[1, 2, 4]);
-    let cost = allocation_counter::measure(|| assert!(image.apply(&delta).is_ok()));
-    assert!(cost.bytes_total < 16 * 1_024, "{} bytes", cost.bytes_total);
+    let allocations = allocation_counter::measure(|| assert!(image.apply(&delta).is_ok()));
+    assert!(allocations.bytes_total < 16 * 1_024, "{} bytes", allocations.bytes_total);
 }

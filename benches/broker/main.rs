@@ -11,12 +11,12 @@
 
 #[path = "../support/ratio.rs"]
 mod ratio;
-#[path = "../../tests/support/steady.rs"]
-mod steady;
+#[path = "../../tests/support/steady_state.rs"]
+mod steady_state;
 
 use core::hint::black_box;
 use kafka_coordination::producer::{BatchHeader, encode_records};
-use steady::{
+use steady_state::{
     NOW, commit_on_broker_layer, commit_on_state_machines, produce_on_broker_layer,
     produce_on_state_machines,
 };
@@ -24,18 +24,18 @@ use steady::{
 fn main() {
     let mut criterion = ratio::criterion();
     for records in [1, 100] {
-        let (machines, layer) =
+        let (baseline, broker_layer) =
             (produce_on_state_machines(records), produce_on_broker_layer(records));
         let name = format!("produce/a batch of {records}");
-        ratio::paired(&mut criterion, &name, black_boxed(machines), black_boxed(layer));
+        ratio::paired(&mut criterion, &name, black_boxed(baseline), black_boxed(broker_layer));
     }
-    let machines = commit_on_state_machines(|write| {
+    let baseline = commit_on_state_machines(|write| {
         black_box(encode_records(BatchHeader::new(NOW), write.records()).unwrap());
     });
     ratio::paired(
         &mut criterion,
         "commit/one offset",
-        black_boxed(machines),
+        black_boxed(baseline),
         black_boxed(commit_on_broker_layer()),
     );
     criterion.final_summary();

@@ -1,4 +1,5 @@
-//! The baselines: plain arrays and tables, no API, and no more checks than the response needs.
+//! The baselines for the fetch session cache: bare arrays and hash tables, with only the validation
+//! that the response needs.
 
 use crate::cache::{Log, PARTITIONS_PER_TOPIC, topic_id};
 use foldhash::fast::FixedState;
@@ -33,7 +34,7 @@ struct Entry {
 #[derive(Clone, Copy)]
 struct ReadResult {
     slot: u32,
-    records: u32,
+    record_bytes: u32,
     high_watermark: i64,
     log_start_offset: i64,
     is_included: bool,
@@ -41,7 +42,7 @@ struct ReadResult {
 
 /// A fetch session in which every fetch visits all partitions.
 pub(crate) struct Baseline {
-    ids: Vec<TopicId>,
+    topic_ids: Vec<TopicId>,
     entries: Vec<Entry>,
     index: HashTable<u32>,
     results: Vec<ReadResult>,
@@ -57,21 +58,21 @@ const TOPIC_BYTES: u64 = 18;
 /// bytes of offsets and other fields, and the tagged fields.
 const PARTITION_BYTES: u64 = 36;
 
-fn hash(topic: TopicId, partition: i32) -> u64 {
+fn hash_partition(topic: TopicId, partition: i32) -> u64 {
     FixedState::with_seed(SEED).hash_one((topic.as_u128(), partition))
 }
 
 impl Baseline {
     pub(crate) fn new(partitions: usize) -> Self {
         let topics = partitions.div_ceil(PARTITIONS_PER_TOPIC);
-        let ids = (0..topics).map(|topic| topic_id(topic * PARTITIONS_PER_TOPIC)).collect();
+        let topic_ids = (0..topics).map(|topic| topic_id(topic * PARTITIONS_PER_TOPIC)).collect();
         let (entries, index, results) = (Vec::new(), HashTable::new(), Vec::new());
-        let mut baseline = Self { ids, entries, index, results, head: 0 };
-        baseline.fill(partitions);
+        let mut baseline = Self { topic_ids, entries, index, results, head: 0 };
+        baseline.add_partitions(partitions);
         baseline
     }
 
-    fn fill(&mut self, partitions: usize) {
+    fn add_partitions(&mut self, partitions: usize) {
         self.entries = Vec::with_capacity(partitions);
         self.index = HashTable::with_capacity(partitions);
         self.results.reserve(partitions);
@@ -91,13 +92,15 @@ impl Baseline {
                 flags: 0,
             };
             // A request may name a partition twice, so each is looked up before it is added.
-            let id = self.ids[entry.topic as usize];
-            let (entries, ids) = (&self.entries, &self.ids);
+            let id = self.topic_ids[entry.topic as usize];
+            let (entries, topic_ids) = (&self.entries, &self.topic_ids);
             let is_match = |&slot: &u32| {
                 let other: &Entry = &entries[slot as usize];
-                other.partition == entry.partition && ids[other.topic as usize] == id
+                other.partition == entry.partition && topic_ids[other.topic as usize] == id
             };
-            if let Vacant(index) = self.index.entry(hash(id, entry.partition), is_match, |_| 0) {
+            if let Vacant(index) =
+                self.index.entry(hash_partition(id, entry.partition), is_match, |_| 0)
+            {
                 index.insert(slot);
                 self.entries.push(entry);
             }
@@ -108,25 +111,25 @@ impl Baseline {
     /// Rebuilds the entries and their index.
     pub(crate) fn rebuild(&mut self) {
         let partitions = self.entries.len();
-        self.fill(partitions);
+        self.add_partitions(partitions);
         black_box(&self.entries);
     }
 
     /// Visits every partition of the session, collects the read results, and selects the partitions
     /// for the response.
-    pub(crate) fn run(&mut self, logs: &[Log]) {
+    pub(crate) fn fetch(&mut self, logs: &[Log]) {
         self.results.clear();
         let mut slot = self.head;
         while let Some(entry) = self.entries.get(slot as usize) {
-            let id = self.ids[entry.topic as usize];
+            let id = self.topic_ids[entry.topic as usize];
             black_box((id, entry.partition, entry.fetch_offset));
             black_box((entry.max_bytes, entry.leader_epoch));
-            let Log { high_watermark, start_offset: log_start_offset, records } =
+            let Log { high_watermark, start_offset: log_start_offset, record_bytes } =
                 logs[slot as usize];
             let is_included = false;
             self.results.push(ReadResult {
                 slot,
-                records,
+                record_bytes,
                 high_watermark,
                 log_start_offset,
                 is_included,
@@ -136,16 +139,16 @@ impl Baseline {
         self.select_partitions();
     }
 
-    /// Like `run`, but looks up each read result by topic id and partition.
-    pub(crate) fn run_by_key(&mut self, logs: &[Log]) {
+    /// Like `fetch`, but looks up each read result by topic id and partition.
+    pub(crate) fn fetch_by_key(&mut self, logs: &[Log]) {
         self.results.clear();
         for (partition, log) in logs.iter().enumerate() {
             let Some(slot) = self.slot(partition) else { continue };
-            let &Log { high_watermark, start_offset: log_start_offset, records } = log;
+            let &Log { high_watermark, start_offset: log_start_offset, record_bytes } = log;
             let is_included = false;
             self.results.push(ReadResult {
                 slot,
-                records,
+                record_bytes,
                 high_watermark,
                 log_start_offset,
                 is_included,
@@ -158,28 +161,29 @@ impl Baseline {
     /// cached offsets.
     fn select_partitions(&mut self) {
         let (mut bytes, mut topic) = (0, u32::MAX);
-        for found in &mut self.results {
-            let entry = &self.entries[found.slot as usize];
-            found.is_included = found.records > 0
-                || entry.high_watermark != found.high_watermark
-                || entry.log_start_offset != found.log_start_offset;
-            if found.is_included {
+        for result in &mut self.results {
+            let entry = &self.entries[result.slot as usize];
+            result.is_included = result.record_bytes > 0
+                || entry.high_watermark != result.high_watermark
+                || entry.log_start_offset != result.log_start_offset;
+            if result.is_included {
                 if topic != entry.topic {
                     topic = entry.topic;
                     bytes += TOPIC_BYTES;
                 }
                 // The length of the records is a varint of length + 1, so it takes ceil(bits / 7)
                 // bytes.
-                let bits = 32 - (found.records + 1).leading_zeros();
-                bytes +=
-                    PARTITION_BYTES + u64::from(found.records) + u64::from((bits * 9 + 64) >> 6);
+                let bits = 32 - (result.record_bytes + 1).leading_zeros();
+                bytes += PARTITION_BYTES
+                    + u64::from(result.record_bytes)
+                    + u64::from((bits * 9 + 64) >> 6);
             }
         }
         black_box(bytes);
-        for found in self.results.iter().filter(|found| found.is_included) {
-            let entry = &mut self.entries[found.slot as usize];
-            entry.high_watermark = found.high_watermark;
-            entry.log_start_offset = found.log_start_offset;
+        for result in self.results.iter().filter(|result| result.is_included) {
+            let entry = &mut self.entries[result.slot as usize];
+            entry.high_watermark = result.high_watermark;
+            entry.log_start_offset = result.log_start_offset;
         }
         black_box(&self.results);
     }
@@ -188,13 +192,13 @@ impl Baseline {
         let (id, index) = (topic_id(partition), (partition % PARTITIONS_PER_TOPIC) as i32);
         let is_match = |&slot: &u32| {
             let entry = &self.entries[slot as usize];
-            entry.partition == index && self.ids[entry.topic as usize] == id
+            entry.partition == index && self.topic_ids[entry.topic as usize] == id
         };
-        self.index.find(hash(id, index), is_match).copied()
+        self.index.find(hash_partition(id, index), is_match).copied()
     }
 
-    /// Finds one partition and flags it.
-    pub(crate) fn find(&mut self, partition: usize) {
+    /// Looks up one partition and marks it as changed.
+    pub(crate) fn mark_changed(&mut self, partition: usize) {
         if let Some(slot) = self.slot(partition) {
             self.entries[slot as usize].flags |= 1;
         }
@@ -203,27 +207,27 @@ impl Baseline {
 }
 
 /// A fetch session in which a fetch visits only the changed partitions.
-pub(crate) struct Changed(Baseline);
+pub(crate) struct ChangedOnlyBaseline(Baseline);
 
-impl Changed {
+impl ChangedOnlyBaseline {
     pub(crate) fn new(partitions: usize) -> Self {
         Self(Baseline::new(partitions))
     }
 
-    pub(crate) fn run(&mut self, slots: &[u32], logs: &[Log]) {
+    pub(crate) fn fetch(&mut self, slots: &[u32], logs: &[Log]) {
         let Self(baseline) = self;
         baseline.results.clear();
         for &slot in slots {
             let entry = &baseline.entries[slot as usize];
-            let id = baseline.ids[entry.topic as usize];
+            let id = baseline.topic_ids[entry.topic as usize];
             black_box((id, entry.partition, entry.fetch_offset));
             black_box((entry.max_bytes, entry.leader_epoch));
-            let Log { high_watermark, start_offset: log_start_offset, records } =
+            let Log { high_watermark, start_offset: log_start_offset, record_bytes } =
                 logs[slot as usize];
             let is_included = false;
             baseline.results.push(ReadResult {
                 slot,
-                records,
+                record_bytes,
                 high_watermark,
                 log_start_offset,
                 is_included,
@@ -234,7 +238,7 @@ impl Changed {
 }
 
 /// Sessions indexed by id, in an LRU list.
-pub(crate) struct Lru {
+pub(crate) struct LruBaseline {
     by_id: HashTable<(i32, u32)>,
     sessions: Vec<LruNode>,
     tail: u32,
@@ -249,7 +253,7 @@ struct LruNode {
     next: u32,
 }
 
-impl Lru {
+impl LruBaseline {
     pub(crate) fn new(count: usize) -> Self {
         let mut random = Pcg64Mcg::new(7);
         let last = count as u32 - 1;
@@ -262,7 +266,7 @@ impl Lru {
         };
         let sessions: Vec<LruNode> = (0..=last).map(node).collect();
         for (index, session) in sessions.iter().enumerate() {
-            by_id.insert_unique(hash_of(session.id), (session.id, index as u32), |_| 0);
+            by_id.insert_unique(hash_session_id(session.id), (session.id, index as u32), |_| 0);
         }
         Self { by_id, sessions, tail: last, head: 0 }
     }
@@ -274,7 +278,7 @@ impl Lru {
 
     /// Accepts a request: finds the session, bumps its epoch, and moves it to the tail of the list.
     pub(crate) fn touch(&mut self, id: i32) {
-        let found = self.by_id.find(hash_of(id), |&(other, _)| other == id);
+        let found = self.by_id.find(hash_session_id(id), |&(other, _)| other == id);
         let Some(&(_, session)) = found else { return };
         let LruNode { previous, next, .. } = self.sessions[session as usize];
         self.sessions[session as usize].epoch += 1;
@@ -294,13 +298,13 @@ impl Lru {
     }
 }
 
-fn hash_of(id: i32) -> u64 {
+fn hash_session_id(id: i32) -> u64 {
     FixedState::with_seed(SEED).hash_one(id)
 }
 
 /// Sessions of ten partitions each, ordered for eviction by last use and by size.
-pub(crate) struct Sessions {
-    by_use: BTreeMap<(i64, i32), u32>,
+pub(crate) struct EvictionBaseline {
+    by_last_use: BTreeMap<(i64, i32), u32>,
     by_size: BTreeMap<(bool, u32, i32), u32>,
     by_id: HashTable<(i32, u32)>,
     partitions: Vec<Baseline>,
@@ -308,10 +312,10 @@ pub(crate) struct Sessions {
     random: Pcg64Mcg,
 }
 
-impl Sessions {
+impl EvictionBaseline {
     pub(crate) fn new(count: usize) -> Self {
         let mut sessions = Self {
-            by_use: BTreeMap::new(),
+            by_last_use: BTreeMap::new(),
             by_size: BTreeMap::new(),
             by_id: HashTable::new(),
             partitions: Vec::new(),
@@ -328,16 +332,16 @@ impl Sessions {
     fn insert(&mut self, index: u32) {
         self.now += 1;
         let id = self.random.next_u32() as i32 & i32::MAX;
-        self.by_use.insert((self.now, id), index);
+        self.by_last_use.insert((self.now, id), index);
         self.by_size.insert((false, PARTITIONS_PER_TOPIC as u32, id), index);
-        self.by_id.insert_unique(hash_of(id), (id, index), |&(id, _)| hash_of(id));
+        self.by_id.insert_unique(hash_session_id(id), (id, index), |&(id, _)| hash_session_id(id));
     }
 
     /// Replaces the least recently used session with a new one.
     pub(crate) fn replace_lru(&mut self) {
-        let Some(((_, id), index)) = self.by_use.pop_first() else { return };
+        let Some(((_, id), index)) = self.by_last_use.pop_first() else { return };
         self.by_size.remove(&(false, PARTITIONS_PER_TOPIC as u32, id));
-        if let Ok(found) = self.by_id.find_entry(hash_of(id), |&(other, _)| other == id) {
+        if let Ok(found) = self.by_id.find_entry(hash_session_id(id), |&(other, _)| other == id) {
             found.remove();
         }
         self.partitions[index as usize] = Baseline::new(PARTITIONS_PER_TOPIC);

@@ -1,8 +1,9 @@
-//! The broker's side: a fetch, from the request to the selection of partitions for the response.
+//! The broker's fetch session cache: from a `Fetch` request to the selection of the partitions for
+//! the response.
 //!
-//! The logs are an array of offsets and sizes, so that only the crate's part is measured.
+//! The logs are an array of offsets and sizes, so that only the crate's code is measured.
 
-use crate::baseline::{Baseline, Changed, Lru, Sessions};
+use crate::baseline::{Baseline, ChangedOnlyBaseline, EvictionBaseline, LruBaseline};
 use crate::ratio::paired;
 use criterion::Criterion;
 use foldhash::fast::FixedState;
@@ -26,7 +27,7 @@ const OTHER_SESSIONS: usize = 100;
 pub(crate) struct Log {
     pub(crate) high_watermark: i64,
     pub(crate) start_offset: i64,
-    pub(crate) records: u32,
+    pub(crate) record_bytes: u32,
 }
 
 pub(crate) fn bench(criterion: &mut Criterion) {
@@ -34,45 +35,45 @@ pub(crate) fn bench(criterion: &mut Criterion) {
         idle_with_change_tracking(criterion, partitions);
         for percent in [1, 10, 100] {
             if partitions * percent >= 100 {
-                changed(criterion, partitions, percent);
+                read_changed_partitions(criterion, partitions, percent);
             }
         }
         for percent in [0, 1, 100] {
             // One percent of ten partitions rounds to zero.
             if percent == 0 || partitions * percent >= 100 {
-                visited(criterion, partitions, percent, ReadKey::BySlot);
+                read_all_partitions(criterion, partitions, percent, ReadKey::BySlot);
             }
         }
         for percent in [0, 100] {
-            visited(criterion, partitions, percent, ReadKey::ByKey);
+            read_all_partitions(criterion, partitions, percent, ReadKey::ByKey);
         }
-        created(criterion, partitions);
-        marked(criterion, partitions);
+        create_session(criterion, partitions);
+        mark_partition_changed(criterion, partitions);
     }
     for sessions in [1_000, 10_000] {
-        created_with_eviction(criterion, sessions);
-        accepted(criterion, sessions);
+        create_session_with_eviction(criterion, sessions);
+        begin_incremental_fetch(criterion, sessions);
     }
 }
 
-/// No partition has changed, and change tracking is on.
+/// No partition has changed. Change tracking is on, so a fetch reads only changed partitions.
 fn idle_with_change_tracking(criterion: &mut Criterion, partitions: usize) {
     let mut host = Host::new(partitions, ChangeTracking::On);
-    let mut baseline = Changed::new(partitions);
+    let mut baseline = ChangedOnlyBaseline::new(partitions);
     let name = format!("cache/idle with change tracking/{partitions}");
     let logs = vec![Log::default(); partitions];
-    paired(criterion, &name, || baseline.run(&[], &logs), || host.fetch());
+    paired(criterion, &name, || baseline.fetch(&[], &logs), || host.fetch());
 }
 
-/// `percent` of the partitions return records in each fetch, and only those partitions are visited.
-fn changed(criterion: &mut Criterion, partitions: usize, percent: usize) {
+/// `percent` of the partitions return records in each fetch, and only those partitions are read.
+fn read_changed_partitions(criterion: &mut Criterion, partitions: usize, percent: usize) {
     let mut host = Host::new(partitions, ChangeTracking::On);
     let slots: Vec<u32> = (0..partitions).step_by(100 / percent).map(|it| it as u32).collect();
     for &slot in &slots {
-        host.logs[slot as usize].records = 1_000;
+        host.logs[slot as usize].record_bytes = 1_000;
         host.mark(slot as usize);
     }
-    let mut baseline = Changed::new(partitions);
+    let mut baseline = ChangedOnlyBaseline::new(partitions);
     let mut baseline_logs = host.logs.clone();
     let name = format!("cache/changed {percent}%/{partitions}");
     let mut baseline_watermark = 0;
@@ -86,7 +87,7 @@ fn changed(criterion: &mut Criterion, partitions: usize, percent: usize) {
             for &slot in &baseline_slots {
                 baseline_logs[slot as usize].high_watermark = baseline_watermark;
             }
-            baseline.run(&baseline_slots, &baseline_logs);
+            baseline.fetch(&baseline_slots, &baseline_logs);
         },
         || {
             watermark += 1;
@@ -98,15 +99,21 @@ fn changed(criterion: &mut Criterion, partitions: usize, percent: usize) {
     );
 }
 
-/// How the host (the embedding broker) identifies the partitions that it has read.
+/// How the host (the embedding broker) identifies a partition that it has read: by its index in the
+/// session (slot), or by topic id and partition (key).
 #[derive(Clone, Copy)]
 enum ReadKey {
     BySlot,
     ByKey,
 }
 
-/// The host visits every partition, and `percent` of them return records in each fetch.
-fn visited(criterion: &mut Criterion, partitions: usize, percent: usize, read_key: ReadKey) {
+/// The host reads every partition, and `percent` of the partitions return records in each fetch.
+fn read_all_partitions(
+    criterion: &mut Criterion,
+    partitions: usize,
+    percent: usize,
+    read_key: ReadKey,
+) {
     let mut host = Host::new(partitions, ChangeTracking::Off);
     let mut baseline = Baseline::new(partitions);
     let mut baseline_logs = host.logs.clone();
@@ -122,15 +129,15 @@ fn visited(criterion: &mut Criterion, partitions: usize, percent: usize, read_ke
         &name,
         || {
             baseline_watermark += 1;
-            advance(&mut baseline_logs, step, baseline_watermark);
+            append_records(&mut baseline_logs, step, baseline_watermark);
             match read_key {
-                ReadKey::BySlot => baseline.run(&baseline_logs),
-                ReadKey::ByKey => baseline.run_by_key(&baseline_logs),
+                ReadKey::BySlot => baseline.fetch(&baseline_logs),
+                ReadKey::ByKey => baseline.fetch_by_key(&baseline_logs),
             }
         },
         || {
             watermark += 1;
-            advance(&mut host.logs, step, watermark);
+            append_records(&mut host.logs, step, watermark);
             match read_key {
                 ReadKey::BySlot => host.fetch(),
                 ReadKey::ByKey => host.fetch_by_key(),
@@ -139,25 +146,25 @@ fn visited(criterion: &mut Criterion, partitions: usize, percent: usize, read_ke
     );
 }
 
-fn advance(logs: &mut [Log], step: usize, watermark: i64) {
+fn append_records(logs: &mut [Log], step: usize, watermark: i64) {
     if step == usize::MAX {
         return;
     }
     for log in logs.iter_mut().step_by(step) {
-        *log = Log { high_watermark: watermark, start_offset: 0, records: 1_000 };
+        *log = Log { high_watermark: watermark, start_offset: 0, record_bytes: 1_000 };
     }
 }
 
 /// A full fetch closes the session and creates a new one.
-fn created(criterion: &mut Criterion, partitions: usize) {
+fn create_session(criterion: &mut Criterion, partitions: usize) {
     let mut host = Host::new(partitions, ChangeTracking::Off);
     let mut baseline = Baseline::new(partitions);
     let name = format!("cache/created/{partitions}");
-    paired(criterion, &name, || baseline.rebuild(), || host.recreate());
+    paired(criterion, &name, || baseline.rebuild(), || host.recreate_session());
 }
 
 /// One partition is marked as changed.
-fn marked(criterion: &mut Criterion, partitions: usize) {
+fn mark_partition_changed(criterion: &mut Criterion, partitions: usize) {
     let mut host = Host::new(partitions, ChangeTracking::On);
     let mut random = Pcg64Mcg::new(1);
     let mut baseline = Baseline::new(partitions);
@@ -166,26 +173,26 @@ fn marked(criterion: &mut Criterion, partitions: usize) {
     paired(
         criterion,
         &name,
-        || baseline.find(baseline_random.next_u32() as usize % partitions),
+        || baseline.mark_changed(baseline_random.next_u32() as usize % partitions),
         || host.mark(random.next_u32() as usize % partitions),
     );
 }
 
 /// The cache is full, so a new session evicts the least recently used one. Each session has ten
 /// partitions.
-fn created_with_eviction(criterion: &mut Criterion, sessions: usize) {
-    let mut many = ManySessions::new(sessions);
-    let mut baseline = Sessions::new(sessions);
+fn create_session_with_eviction(criterion: &mut Criterion, sessions: usize) {
+    let mut host = ManySessions::new(sessions);
+    let mut baseline = EvictionBaseline::new(sessions);
     // The first eviction from a full cache sorts all of its sessions, once.
-    many.replace_lru();
+    host.replace_lru();
     let name = format!("cache/created with eviction/{sessions}");
-    paired(criterion, &name, || baseline.replace_lru(), || many.replace_lru());
+    paired(criterion, &name, || baseline.replace_lru(), || host.replace_lru());
 }
 
 /// `begin` accepts an incremental fetch for one of many sessions.
-fn accepted(criterion: &mut Criterion, sessions: usize) {
-    let mut many = ManySessions::new(sessions);
-    let mut baseline = Lru::new(sessions);
+fn begin_incremental_fetch(criterion: &mut Criterion, sessions: usize) {
+    let mut host = ManySessions::new(sessions);
+    let mut baseline = LruBaseline::new(sessions);
     let (mut baseline_random, mut random) = (Pcg64Mcg::new(1), Pcg64Mcg::new(1));
     let name = format!("cache/incremental fetch accepted/{sessions}");
     paired(
@@ -195,7 +202,7 @@ fn accepted(criterion: &mut Criterion, sessions: usize) {
             let id = baseline.id(baseline_random.next_u32() as usize % sessions);
             baseline.touch(id);
         },
-        || many.accept(random.next_u32() as usize % sessions),
+        || host.accept(random.next_u32() as usize % sessions),
     );
 }
 
@@ -217,8 +224,8 @@ struct Host {
     cache: FetchCache,
     random: Pcg64Mcg,
     now: i64,
-    next: FetchMetadata,
-    requested: Vec<RequestTopic<'static>>,
+    next_metadata: FetchMetadata,
+    requested_topics: Vec<RequestTopic<'static>>,
     names: HashMap<TopicId, TopicName, FixedState>,
     logs: Vec<Log>,
     reads: Vec<PartitionRead>,
@@ -232,35 +239,35 @@ impl Host {
             cache: FetchCache::new(CacheConfig::default().with_change_tracking(tracking)),
             random: Pcg64Mcg::new(7),
             now: 0,
-            next: FetchMetadata::INITIAL,
-            requested: Vec::new(),
+            next_metadata: FetchMetadata::INITIAL,
+            requested_topics: Vec::new(),
             names: ids.map(|id| (id, TopicName::from(id.to_string().as_str()))).collect(),
             logs: vec![Log::default(); partitions.max(PARTITIONS_PER_TOPIC)],
             reads: Vec::new(),
             keys: Vec::new(),
         };
         // Other clients have sessions too, for another topic.
-        host.requested = topics(PARTITIONS_PER_TOPIC);
-        for topic in &mut host.requested {
+        host.requested_topics = topics(PARTITIONS_PER_TOPIC);
+        for topic in &mut host.requested_topics {
             topic.id = TopicId::from_u128(1);
         }
         for _ in 0..OTHER_SESSIONS {
-            host.next = FetchMetadata::INITIAL;
-            host.recreate();
+            host.next_metadata = FetchMetadata::INITIAL;
+            host.recreate_session();
         }
-        host.next = FetchMetadata::INITIAL;
-        host.requested = topics(partitions);
-        host.recreate();
-        // The first incremental fetch of a session visits every partition.
+        host.next_metadata = FetchMetadata::INITIAL;
+        host.requested_topics = topics(partitions);
+        host.recreate_session();
+        // The first incremental fetch of a session reads every partition.
         host.fetch();
         host
     }
 
-    fn recreate(&mut self) {
-        self.next = self.next.next_close_existing_attempt_new();
-        let requested = core::mem::take(&mut self.requested);
-        let context = self.begin(&requested);
-        self.requested = requested;
+    fn recreate_session(&mut self) {
+        self.next_metadata = self.next_metadata.next_close_existing_attempt_new();
+        let requested_topics = core::mem::take(&mut self.requested_topics);
+        let context = self.begin(&requested_topics);
+        self.requested_topics = requested_topics;
         self.read_and_finish(context);
     }
 
@@ -272,7 +279,11 @@ impl Host {
     fn begin(&mut self, topics: &[RequestTopic<'_>]) -> FetchContext {
         self.now += 1;
         let names = |id: TopicId| self.names.get(&id).cloned();
-        self.cache.begin(&request(self.next, topics), &names, Monotonic::from_millis(self.now))
+        self.cache.begin(
+            &request(self.next_metadata, topics),
+            &names,
+            Monotonic::from_millis(self.now),
+        )
     }
 
     fn read_and_finish(&mut self, context: FetchContext) {
@@ -284,7 +295,7 @@ impl Host {
             black_box((params.max_bytes, params.leader_epoch));
             let log = logs[partition.slot.as_usize()];
             let read = PartitionRead::new(partition.slot, log.high_watermark, log.start_offset);
-            read.with_records(log.records)
+            read.with_records(log.record_bytes)
         }));
         self.finish(context);
     }
@@ -298,7 +309,7 @@ impl Host {
         for (&(id, partition), &log) in self.keys.iter().zip(&self.logs) {
             if let Some(slot) = slots.find(id, "", partition) {
                 let read = PartitionRead::new(slot, log.high_watermark, log.start_offset);
-                self.reads.push(read.with_records(log.records));
+                self.reads.push(read.with_records(log.record_bytes));
             }
         }
         self.finish(context);
@@ -309,8 +320,8 @@ impl Host {
         let now = Monotonic::from_millis(self.now);
         let response = self.cache.finish(context, &mut self.reads, &mut self.random, now);
         assert_ne!(response.session_id, 0);
-        self.next = if response.session_id == self.next.session_id {
-            self.next.next_incremental()
+        self.next_metadata = if response.session_id == self.next_metadata.session_id {
+            self.next_metadata.next_incremental()
         } else {
             FetchMetadata::new_incremental(response.session_id)
         };
@@ -327,8 +338,9 @@ impl Host {
 
 /// Returns the decoded topics of a request. Their partitions are leaked to make them `'static`.
 fn topics(partitions: usize) -> Vec<RequestTopic<'static>> {
-    let requested: &[_] = (0..partitions).map(partition_request).collect::<Vec<_>>().leak();
-    let topics = requested.chunks(PARTITIONS_PER_TOPIC).enumerate();
+    let partition_requests: &[_] =
+        (0..partitions).map(partition_request).collect::<Vec<_>>().leak();
+    let topics = partition_requests.chunks(PARTITIONS_PER_TOPIC).enumerate();
     topics
         .map(|(topic, partitions)| RequestTopic {
             id: topic_id(topic * PARTITIONS_PER_TOPIC),
@@ -348,9 +360,9 @@ struct ManySessions {
     random: Pcg64Mcg,
     now: i64,
     sessions: Vec<FetchMetadata>,
-    /// The least recently used session.
+    /// The index of the least recently used session.
     lru_index: usize,
-    requested: Vec<RequestTopic<'static>>,
+    requested_topics: Vec<RequestTopic<'static>>,
     reads: Vec<PartitionRead>,
     name: TopicName,
 }
@@ -362,27 +374,27 @@ impl ManySessions {
             .and_then(|it| it.with_slots(sessions as u32))
             .and_then(|it| it.with_eviction_ms(sessions as i64 - 2))
             .expect("a valid configuration");
-        let mut many = Self {
+        let mut host = Self {
             cache: FetchCache::new(config),
             random: Pcg64Mcg::new(7),
             now: 0,
             sessions: Vec::new(),
             lru_index: 0,
-            requested: topics(PARTITIONS_PER_TOPIC),
+            requested_topics: topics(PARTITIONS_PER_TOPIC),
             reads: Vec::new(),
             name: TopicName::from("a-topic-of-eighteen"),
         };
         for _ in 0..sessions {
-            let created = many.create();
-            many.sessions.push(created);
+            let created = host.create();
+            host.sessions.push(created);
         }
-        many
+        host
     }
 
     fn create(&mut self) -> FetchMetadata {
         self.now += 1;
         let now = Monotonic::from_millis(self.now);
-        let request = request(FetchMetadata::INITIAL, &self.requested);
+        let request = request(FetchMetadata::INITIAL, &self.requested_topics);
         let context = self.cache.begin(&request, &|_| Some(self.name.clone()), now);
         self.reads.clear();
         let visit = self.cache.visit(&context);

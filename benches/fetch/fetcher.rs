@@ -1,12 +1,12 @@
-//! The fetcher's side: building one request, from adding the first partition to the list of
-//! partitions to send.
+//! The fetcher (Kafka's `FetchSessionHandler`): building one request, from adding the first
+//! partition to getting the partitions to send.
 //!
 //! *Repeated* is the workload of Kafka's `FetchSessionBenchmark`: the updated partitions are moved
 //! to the end of the list once, and every build gets that same list. *Changing* advances the fetch
 //! offsets of that percentage of the partitions on every build.
 //!
-//! Baseline: for each partition a lookup in a plain hash table, a comparison of the fetch
-//! parameters, and a store of the round number.
+//! Baseline: for each partition, looks it up in a hash table, compares the fetch parameters, and
+//! stores the number of the current round.
 
 use crate::ratio::paired;
 use criterion::Criterion;
@@ -26,8 +26,8 @@ pub(crate) fn bench(criterion: &mut Criterion) {
     for partitions in [10, 100, 1_000, 10_000] {
         for percent in [0, 10, 100] {
             let name = format!("fetcher/repeated/{partitions}/{percent}%");
-            let list = repeated(partitions, percent);
-            let mut baseline = Baseline::of(&list);
+            let list = repeated_workload(partitions, percent);
+            let mut baseline = Baseline::new(&list);
             let mut session = session(&requested_partitions(partitions));
             build(&mut session, &list);
             paired(criterion, &name, || baseline.run(&list), || build(&mut session, &list));
@@ -36,14 +36,14 @@ pub(crate) fn bench(criterion: &mut Criterion) {
             let name = format!("fetcher/changing/{partitions}/{percent}%");
             let (mut baseline_list, mut list) =
                 (requested_partitions(partitions), requested_partitions(partitions));
-            let mut baseline = Baseline::of(&list);
+            let mut baseline = Baseline::new(&list);
             let mut session = session(&list);
             let baseline = || {
-                change(&mut baseline_list, percent);
+                advance_fetch_offsets(&mut baseline_list, percent);
                 baseline.run(&baseline_list);
             };
             let case = || {
-                change(&mut list, percent);
+                advance_fetch_offsets(&mut list, percent);
                 build(&mut session, &list);
             };
             paired(criterion, &name, baseline, case);
@@ -65,7 +65,7 @@ fn requested_partitions(partitions: u32) -> Vec<PartitionParams> {
     let entry = |index: u32| {
         let topic = index / PARTITIONS_PER_TOPIC;
         PartitionParams {
-            // Any odd factor spreads the ids.
+            // Multiplying by any odd constant gives distinct, well-distributed ids.
             id: TopicId::from_u128(
                 u128::from(topic + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835),
             ),
@@ -81,15 +81,15 @@ fn requested_partitions(partitions: u32) -> Vec<PartitionParams> {
 }
 
 /// Returns the list that Kafka's benchmark repeats, with the updated partitions at its end.
-fn repeated(partitions: u32, percent: usize) -> Vec<PartitionParams> {
+fn repeated_workload(partitions: u32, percent: usize) -> Vec<PartitionParams> {
     let mut list = requested_partitions(partitions);
-    change(&mut list, percent);
+    advance_fetch_offsets(&mut list, percent);
     list.sort_by_key(|entry| entry.request.params.fetch_offset);
     list
 }
 
 /// Advances the fetch offset of `percent` of the partitions.
-fn change(list: &mut [PartitionParams], percent: usize) {
+fn advance_fetch_offsets(list: &mut [PartitionParams], percent: usize) {
     if let Some(step) = 100_usize.checked_div(percent) {
         for entry in list.iter_mut().step_by(step) {
             entry.request.params.fetch_offset += 1;
@@ -121,14 +121,14 @@ fn build(session: &mut FetcherSession, list: &[PartitionParams]) {
     black_box(builder.build().to_send().len());
 }
 
-/// A plain table of the requested partitions, each with the last round that listed it.
+/// A hash table of the requested partitions, each with the last round (request) that listed it.
 struct Baseline {
     table: HashMap<(u32, i32), (FetchParams, u32), FixedState>,
     round: u32,
 }
 
 impl Baseline {
-    fn of(list: &[PartitionParams]) -> Self {
+    fn new(list: &[PartitionParams]) -> Self {
         let mut table = HashMap::with_hasher(FixedState::with_seed(SEED));
         for entry in list {
             table.insert((entry.topic, entry.request.partition), (entry.request.params, 0));

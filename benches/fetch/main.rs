@@ -1,7 +1,7 @@
-//! Fetch sessions, compared with a baseline on plain tables.
+//! Fetch sessions, compared with a baseline that does the same work on bare hash tables and arrays.
 //!
-//! `cargo bench --bench fetch` prints, before Criterion's own figures, one line per case with the
-//! ratio of the two.
+//! `cargo bench --bench fetch` prints the ratio of the crate's time to the baseline's for each
+//! case, before Criterion's own output.
 
 #![allow(
     clippy::cast_possible_truncation,

@@ -1,7 +1,8 @@
 //! A metadata delta that changes ten topics, out of up to 100,000 topics with 10,000 subscribed
 //! groups; and a change of a broker's rack.
 //!
-//! Baseline: ten lookups of topic names in a table, and a change stamp on each topic and its group.
+//! Baseline: looks up ten topic names in a hash table, and stores the current round number for each
+//! topic and its group.
 
 use criterion::Criterion;
 use foldhash::fast::FixedState;
@@ -10,7 +11,7 @@ use kafka_coordination::group::Subscriptions;
 use kafka_coordination::metadata::ImageDelta;
 use std::hint::black_box;
 
-use crate::cluster::{add_topics, cluster, id, name, replicas};
+use crate::cluster::{add_topics, cluster, replicas, topic_id, topic_name};
 use crate::ratio::paired;
 
 const BROKERS: i32 = 300;
@@ -29,37 +30,40 @@ fn changed_topics(criterion: &mut Criterion, topics: u32) {
     let groups = topics / 10;
     let mut subscriptions = Subscriptions::new(1);
     for group in 0..groups {
-        let of_group = (0..10).map(|at| name(group + at * groups));
-        subscriptions.subscribe(&format!("group-{group:06}"), of_group);
+        let group_topics = (0..10).map(|position| topic_name(group + position * groups));
+        subscriptions.subscribe(&format!("group-{group:06}"), group_topics);
     }
-    let hashes = |subscriptions: &mut Subscriptions| {
+    let cache_hashes = |subscriptions: &mut Subscriptions| {
         for group in 0..groups {
             black_box(subscriptions.metadata_hash(&format!("group-{group:06}"), &image));
         }
     };
-    hashes(&mut subscriptions);
+    cache_hashes(&mut subscriptions);
     let mut delta = ImageDelta::new(3);
     for changed in 0..CHANGED {
-        delta.add_partition(id(changed), 1, &replicas(1, BROKERS));
+        delta.add_partition(topic_id(changed), 1, &replicas(1, BROKERS));
     }
-    let mut next = image.clone();
-    let changes = next.apply(&delta).expect("a valid delta");
+    let mut next_image = image.clone();
+    let changes = next_image.apply(&delta).expect("a valid delta");
     assert_eq!(changes.changed().len(), 10);
 
     let mut baseline = Baseline::new(topics);
-    let names: Vec<String> = (0..CHANGED).map(name).collect();
+    let names: Vec<String> = (0..CHANGED).map(topic_name).collect();
     let baseline = || _ = black_box(baseline.change(&names));
     let case = || {
-        let refreshed = subscriptions.on_image_changes(black_box(&changes), &next);
+        let refreshed = subscriptions.on_image_changes(black_box(&changes), &next_image);
         black_box(refreshed.map(str::len).sum::<usize>());
     };
     paired(criterion, &format!("metadata update/10 topics changed/{topics}"), baseline, case);
 
     // The broker whose rack changes has no replica of any topic.
-    hashes(&mut subscriptions);
-    let words = vec![1_u64 << 7; topics as usize];
-    let baseline =
-        || _ = black_box(words.iter().filter(|&&word| word & black_box(1 << 8) != 0).count());
+    cache_hashes(&mut subscriptions);
+    let broker_bitmaps = vec![1_u64 << 7; topics as usize];
+    let baseline = || {
+        _ = black_box(
+            broker_bitmaps.iter().filter(|&&bitmap| bitmap & black_box(1 << 8) != 0).count(),
+        );
+    };
     let case = || {
         let refreshed = subscriptions.on_metadata_update([], black_box(&[1_000]), &image);
         assert_eq!(black_box(refreshed.len()), 0);
@@ -74,7 +78,7 @@ fn changed_topics(criterion: &mut Criterion, topics: u32) {
 
 struct Baseline {
     index: HashMap<String, u32, FixedState>,
-    marks: Vec<(u64, u32)>,
+    topic_rounds: Vec<(u64, u32)>,
     groups: Vec<u64>,
     round: u64,
 }
@@ -82,22 +86,22 @@ struct Baseline {
 impl Baseline {
     fn new(topics: u32) -> Self {
         let mut index = HashMap::with_hasher(FixedState::with_seed(1));
-        index.extend((0..topics).map(|topic| (name(topic), topic)));
+        index.extend((0..topics).map(|topic| (topic_name(topic), topic)));
         let groups = topics / 10;
-        let marks = (0..topics).map(|topic| (0, topic % groups)).collect();
-        Self { index, marks, groups: vec![0; groups as usize], round: 0 }
+        let topic_rounds = (0..topics).map(|topic| (0, topic % groups)).collect();
+        Self { index, topic_rounds, groups: vec![0; groups as usize], round: 0 }
     }
 
     fn change(&mut self, names: &[String]) -> u32 {
         self.round += 1;
-        let mut marked = 0;
+        let mut changed_count = 0;
         for name in names {
             let Some(&topic) = self.index.get(name) else { continue };
-            let (mark, group) = &mut self.marks[topic as usize];
-            *mark = self.round;
+            let (changed_in_round, group) = &mut self.topic_rounds[topic as usize];
+            *changed_in_round = self.round;
             self.groups[*group as usize] = self.round;
-            marked += 1;
+            changed_count += 1;
         }
-        marked
+        changed_count
     }
 }

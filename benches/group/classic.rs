@@ -1,7 +1,7 @@
 //! Heartbeats of classic members, and rebalances of a group of 100 members, in coordinators with
 //! 1,000 to 1,000,000 groups.
 //!
-//! Baseline: the same lookups, stores, lists and records on plain tables.
+//! Baseline: the same lookups, updates, responses and records on bare hash tables.
 
 use bytes::Bytes;
 use criterion::Criterion;
@@ -20,12 +20,12 @@ use crate::classic_baseline::Baseline;
 use crate::ratio::{is_measuring, paired};
 
 /// The size of a rebalancing group, and the number of such groups.
-const MEMBERS: usize = 100;
+const LARGE_GROUP_SIZE: usize = 100;
 const LARGE_GROUPS: usize = 20;
 
 /// Two protocols. Their metadata has 17 bytes, and an assignment has 50.
 const PROTOCOLS: [&str; 2] = ["range", "roundrobin"];
-static METADATA: Bytes =
+static SUBSCRIPTION: Bytes =
     Bytes::from_static(&[0, 0, 0, 0, 0, 1, 0, 3, b'a', b'b', b'c', 0, 0, 0, 0, 9, 9]);
 static ASSIGNMENT: Bytes = Bytes::from_static(&[7; 50]);
 
@@ -51,12 +51,12 @@ pub(crate) struct Host {
 }
 
 impl Host {
-    /// Creates `small` groups of one member, followed by the large groups.
-    fn new(small: usize) -> Self {
+    /// Creates `small_groups` groups of one member, followed by the large groups.
+    fn new(small_groups: usize) -> Self {
         let mut groups = GroupCoordinator::new(config());
         let (mut key, mut value) = (Vec::new(), Vec::new());
-        for group in 0..small + LARGE_GROUPS {
-            let members = if group < small { 1 } else { MEMBERS };
+        for group in 0..small_groups + LARGE_GROUPS {
+            let members = if group < small_groups { 1 } else { LARGE_GROUP_SIZE };
             let ids: Vec<String> = (0..members).map(|member| member_id(group, member)).collect();
             let members = ids.iter().map(|id| GroupMetadataMember {
                 member_id: id.as_str().into(),
@@ -65,7 +65,7 @@ impl Host {
                 client_host: "/10.0.0.1".into(),
                 rebalance_timeout_ms: 300_000,
                 session_timeout_ms: 45_000,
-                subscription: &METADATA,
+                subscription: &SUBSCRIPTION,
                 assignment: &ASSIGNMENT,
             });
             let members: Vec<_> = members.collect();
@@ -86,22 +86,22 @@ impl Host {
             record.encode_value(&mut value).expect("short strings");
             groups.replay(&key, Some(&value)).expect("a valid record");
         }
-        Self::of(groups, ClusterImage::new())
+        Self::finish_loading(groups, ClusterImage::new())
     }
 
     /// Creates a coordinator without groups.
     pub(crate) fn empty(image: ClusterImage) -> Self {
-        Self::of(GroupCoordinator::new(config()), image)
+        Self::finish_loading(GroupCoordinator::new(config()), image)
     }
 
     /// Wraps a coordinator that has replayed its log, and finishes the load.
-    fn of(groups: GroupCoordinator, image: ClusterImage) -> Self {
+    fn finish_loading(groups: GroupCoordinator, image: ClusterImage) -> Self {
         let mut host = Self { groups, image, random: SeededRandom::new(1), now: 0 };
         host.call(GroupCoordinator::loaded, |_| {});
         host
     }
 
-    fn parts(&mut self) -> (&mut GroupCoordinator, GroupEnv<'_>) {
+    fn coordinator_and_env(&mut self) -> (&mut GroupCoordinator, GroupEnv<'_>) {
         let env = GroupEnv {
             now: Monotonic::from_millis(self.now),
             time: Timestamp::from_millis(0),
@@ -114,9 +114,9 @@ impl Host {
     pub(crate) fn call(
         &mut self,
         call: impl FnOnce(&mut GroupCoordinator, &mut GroupEnv<'_>),
-        mut responded: impl FnMut(GroupAnswer),
+        mut on_response: impl FnMut(GroupAnswer),
     ) {
-        let (groups, env) = &mut self.parts();
+        let (groups, env) = &mut self.coordinator_and_env();
         call(groups, env);
         while let Some(effect) = groups.poll_effect() {
             match effect {
@@ -125,7 +125,7 @@ impl Host {
                     groups.committed(i64::MAX, env);
                     black_box(write);
                 }
-                GroupEffect::Answer { answer: response, .. } => responded(response),
+                GroupEffect::Answer { answer: response, .. } => on_response(response),
                 GroupEffect::Resolve { .. } => {}
             }
         }
@@ -134,13 +134,13 @@ impl Host {
     /// Advances the clock and runs the timers that are due.
     pub(crate) fn advance(&mut self, ms: i64) {
         self.now += ms;
-        let (groups, env) = &mut self.parts();
+        let (groups, env) = &mut self.coordinator_and_env();
         groups.handle_timeout(env);
         assert!(groups.poll_effect().is_none(), "nothing has expired");
     }
 
     /// Returns the time until the next deadline, in milliseconds.
-    pub(crate) fn time_left(&self) -> Option<i64> {
+    pub(crate) fn time_to_next_deadline(&self) -> Option<i64> {
         self.groups.next_deadline().map(|deadline| deadline.as_millis() - self.now)
     }
 
@@ -154,9 +154,9 @@ impl Host {
 
     /// Runs a rebalance: all members re-join, the leader first, and then sync.
     fn rebalance(&mut self, group_id: &str, members: &[String]) {
-        let protocols = PROTOCOLS.map(|name| GroupProtocol { name, metadata: &METADATA });
+        let protocols = PROTOCOLS.map(|name| GroupProtocol { name, metadata: &SUBSCRIPTION });
         let (mut generation, mut leader_members) = (0, None);
-        for (at, member_id) in members.iter().enumerate() {
+        for (index, member_id) in members.iter().enumerate() {
             let join = JoinGroup {
                 version: 9,
                 group_id,
@@ -170,11 +170,11 @@ impl Host {
                 protocols: &protocols,
             };
             self.call(
-                |groups, env| groups.join(RequestId(at as u64), &join, env),
+                |groups, env| groups.join(RequestId(index as u64), &join, env),
                 |response| {
                     let GroupAnswer::Join(response) = black_box(response) else { return };
-                    let JoinAnswer { generation: joined, members, .. } = response;
-                    generation = joined;
+                    let JoinAnswer { generation: response_generation, members, .. } = response;
+                    generation = response_generation;
                     if !members.is_empty() {
                         leader_members = Some(members);
                     }
@@ -185,7 +185,7 @@ impl Host {
         let assignments: Vec<_> = { leader_members.iter() }
             .map(|it| MemberAssignment { member_id: &it.member_id, assignment: &ASSIGNMENT })
             .collect();
-        for (at, member_id) in members.iter().enumerate() {
+        for (index, member_id) in members.iter().enumerate() {
             let sync = SyncGroup {
                 group_id,
                 member_id,
@@ -193,10 +193,10 @@ impl Host {
                 generation,
                 protocol_type: Some("consumer"),
                 protocol: Some("range"),
-                assignments: if at == 0 { &assignments } else { &[] },
+                assignments: if index == 0 { &assignments } else { &[] },
             };
             self.call(
-                |groups, env| groups.sync(RequestId(at as u64), &sync, env),
+                |groups, env| groups.sync(RequestId(index as u64), &sync, env),
                 |response| _ = black_box(response),
             );
         }
@@ -205,41 +205,46 @@ impl Host {
 
 pub(crate) fn bench(criterion: &mut Criterion) {
     for count in [1_000, 100_000, 1_000_000] {
-        let [heartbeat, rebalance] =
-            ["heartbeat", "rebalance of 100"].map(|row| format!("classic/{row}/{count}"));
+        let [heartbeat, rebalance] = ["heartbeat", "rebalance of 100"]
+            .map(|case_name| format!("classic/{case_name}/{count}"));
         if !is_measuring(&heartbeat) && !is_measuring(&rebalance) && count > 1_000 {
             continue;
         }
-        let small = count - LARGE_GROUPS;
-        let (mut baseline, mut host) =
-            (Baseline::new(small, LARGE_GROUPS, MEMBERS, PROTOCOLS), Host::new(small));
-        let ids: Vec<_> = (0..small).map(|group| (group_id(group), member_id(group, 0))).collect();
+        let small_groups = count - LARGE_GROUPS;
+        let (mut baseline, mut host) = (
+            Baseline::new(small_groups, LARGE_GROUPS, LARGE_GROUP_SIZE, PROTOCOLS),
+            Host::new(small_groups),
+        );
+        let ids: Vec<_> =
+            (0..small_groups).map(|group| (group_id(group), member_id(group, 0))).collect();
         // Groups are visited in a scattered order.
-        let step = |at: &mut usize| {
-            *at = (*at + 611_953) % small;
-            *at
+        let next_index = |index: &mut usize| {
+            *index = (*index + 611_953) % small_groups;
+            *index
         };
         let (mut baseline_cursor, mut case_cursor) = (0, 0);
         paired(
             criterion,
             &heartbeat,
             || {
-                let (group, member) = &ids[step(&mut baseline_cursor)];
+                let (group, member) = &ids[next_index(&mut baseline_cursor)];
                 baseline.heartbeat(group, member);
             },
             || {
-                let (group, member) = &ids[step(&mut case_cursor)];
+                let (group, member) = &ids[next_index(&mut case_cursor)];
                 host.heartbeat(group, member);
             },
         );
-        let large: Vec<_> = (small..count)
+        let large_groups: Vec<_> = (small_groups..count)
             .map(|group| {
-                let members: Vec<_> = (0..MEMBERS).map(|member| member_id(group, member)).collect();
+                let members: Vec<_> =
+                    (0..LARGE_GROUP_SIZE).map(|member| member_id(group, member)).collect();
                 (group_id(group), members)
             })
             .collect();
-        let (mut baseline_cursor, mut case_cursor) = (large.iter().cycle(), large.iter().cycle());
-        let protocols = PROTOCOLS.map(|name| (name, &METADATA));
+        let (mut baseline_cursor, mut case_cursor) =
+            (large_groups.iter().cycle(), large_groups.iter().cycle());
+        let protocols = PROTOCOLS.map(|name| (name, &SUBSCRIPTION));
         paired(
             criterion,
             &rebalance,

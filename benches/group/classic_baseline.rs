@@ -1,5 +1,5 @@
-//! Classic groups on plain tables: the necessary lookups, stores, responses and records, without
-//! validation.
+//! The baseline for classic groups: only the necessary hash table lookups, updates, responses and
+//! records, without validation.
 
 use bytes::Bytes;
 use std::collections::VecDeque;
@@ -11,7 +11,7 @@ use crate::table::Table;
 
 struct Member {
     deadline: i64,
-    awaiting: u64,
+    pending_request: u64,
     protocols: Vec<(Box<str>, Bytes)>,
     assignment: Bytes,
 }
@@ -40,15 +40,21 @@ pub(crate) struct Baseline {
 }
 
 impl Baseline {
-    /// Creates `small` groups of one member, followed by `large` groups of `members` members.
-    pub(crate) fn new(small: usize, large: usize, members: usize, protocols: [&str; 2]) -> Self {
-        let groups = (0..small + large).map(|group| {
-            let count = if group < small { 1 } else { members };
+    /// Creates `small_groups` groups of one member, followed by `large_groups` groups of `members`
+    /// members.
+    pub(crate) fn new(
+        small_groups: usize,
+        large_groups: usize,
+        members: usize,
+        protocols: [&str; 2],
+    ) -> Self {
+        let groups = (0..small_groups + large_groups).map(|group| {
+            let count = if group < small_groups { 1 } else { members };
             let members = (0..count).map(|member| {
                 let protocols = protocols.map(|name| (Box::from(name), Bytes::new())).to_vec();
                 let assignment = Bytes::new();
                 let member_id = Arc::from(member_id(group, member));
-                (member_id, Member { deadline: 0, awaiting: 0, protocols, assignment })
+                (member_id, Member { deadline: 0, pending_request: 0, protocols, assignment })
             });
             let members = Table::new(members);
             let (protocol, protocol_type) = (protocols[0].into(), "consumer".into());
@@ -88,7 +94,7 @@ impl Baseline {
                     (*name, *metadata) = ((*new_name).into(), (*new_metadata).clone());
                 }
             }
-            member.awaiting = request;
+            member.pending_request = request;
         }
         let leader_members = self.begin_generation(group_id);
         for (request, member) in (0..).zip(members) {
@@ -97,32 +103,34 @@ impl Baseline {
                 for (member, _) in &leader_members {
                     group.members.get(member).assignment = assignment.clone();
                 }
-                black_box(record(group));
+                black_box(encode_group_metadata(group));
             }
             let strings = [&group.protocol_type, &group.protocol].map(Arc::clone);
             let member = group.members.get(member);
-            member.awaiting = request;
+            member.pending_request = request;
             member.deadline = self.now + 45_000;
             self.syncs.push_back((request, strings, member.assignment.clone()));
             black_box(self.syncs.pop_front());
         }
     }
 
-    /// Responds to all members. Returns the member list of the leader's response.
+    /// Bumps the generation and builds all `JoinGroup` responses. Returns the member list of the
+    /// leader's response.
     fn begin_generation(&mut self, group_id: &str) -> Vec<(Arc<str>, Bytes)> {
         let group = self.groups.get(group_id);
         group.generation += 1;
         let members = &mut group.members.entries;
         let leader = members[0].0.clone();
-        let all = members.iter().map(|(id, member)| (id.clone(), member.protocols[0].1.clone()));
-        let mut all: Vec<_> = all.collect();
+        let all_members =
+            members.iter().map(|(id, member)| (id.clone(), member.protocols[0].1.clone()));
+        let mut all_members: Vec<_> = all_members.collect();
         for (id, member) in members {
             member.deadline = self.now + 45_000;
             self.responses.push_back(JoinResponse {
-                request: member.awaiting,
+                request: member.pending_request,
                 generation: group.generation,
                 strings: [&group.protocol_type, &group.protocol, &leader, &*id].map(Arc::clone),
-                members: std::mem::take(&mut all),
+                members: std::mem::take(&mut all_members),
             });
         }
         let mut leader_members = Vec::new();
@@ -138,7 +146,7 @@ impl Baseline {
     }
 }
 
-fn record(group: &Group) -> Vec<u8> {
+fn encode_group_metadata(group: &Group) -> Vec<u8> {
     let mut out = Vec::new();
     let string = |string: &str, out: &mut Vec<u8>| {
         out.extend_from_slice(&(string.len() as i16).to_be_bytes());

@@ -6,11 +6,11 @@ use kafka_coordination::metadata::{ClusterImage, ImageDelta, MetadataImage};
 pub(crate) const RACKS: [&str; 3] = ["rack-aaa", "rack-bbb", "rack-ccc"];
 
 /// Returns a topic name of 25 characters.
-pub(crate) fn name(topic: u32) -> String {
+pub(crate) fn topic_name(topic: u32) -> String {
     format!("topic-with-a-name-{topic:07}")
 }
 
-pub(crate) fn id(topic: u32) -> TopicId {
+pub(crate) fn topic_id(topic: u32) -> TopicId {
     TopicId::from_u128(0x0102_0304_0506_0708_0000_0000_0000_0000 + u128::from(topic) + 1)
 }
 
@@ -37,9 +37,9 @@ pub(crate) fn cluster(brokers: i32) -> ClusterImage {
 pub(crate) fn add_topics(image: &mut ClusterImage, topics: u32, partitions: i32, brokers: i32) {
     let mut delta = ImageDelta::new(image.offset() + 1);
     for topic in 0..topics {
-        delta.create_topic(id(topic), name(topic));
+        delta.create_topic(topic_id(topic), topic_name(topic));
         for partition in 0..partitions {
-            delta.add_partition(id(topic), partition, &replicas(partition, brokers));
+            delta.add_partition(topic_id(topic), partition, &replicas(partition, brokers));
         }
     }
     image.apply(&delta).expect("a valid delta");

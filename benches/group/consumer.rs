@@ -1,9 +1,9 @@
 //! Heartbeats of the consumer protocol that change nothing, and offset commits of members, in
 //! coordinators with 1,000 to 1,000,000 groups.
 //!
-//! Baseline of a heartbeat: lookups of the group and the member, a comparison of the client id and
-//! host, and a store of the session deadline. Baseline of a commit: the same lookups, a comparison
-//! of epochs, and the baseline of [offsets](crate::offsets).
+//! Baseline of a heartbeat: looks up the group and the member, compares the client id and host, and
+//! stores the session deadline. Baseline of a commit: the same lookups, a comparison of member
+//! epochs, and the commit baseline in [offsets](crate::offsets).
 
 use criterion::Criterion;
 use kafka_coordination::RequestId;
@@ -16,12 +16,12 @@ use std::hint::black_box;
 use std::sync::Arc;
 
 use crate::classic::{Host, group_id, member_id};
-use crate::offsets::{Commits, MULTI_PARTITION_GROUPS, Topics, offsets_to_commit};
+use crate::offsets::{MULTI_PARTITION_GROUPS, OffsetsByTopic, PendingCommits, offsets_to_commit};
 use crate::ratio::{is_measuring, paired};
 use crate::table::Table;
 
 /// The client id and host of all clients.
-const CLIENT: (&str, &str) = ("consumer", "/10.0.0.1");
+const CLIENT_ID_AND_HOST: (&str, &str) = ("consumer", "/10.0.0.1");
 
 struct Member {
     epoch: i32,
@@ -72,17 +72,17 @@ impl Baseline {
 
 /// The member epochs and committed offsets of each group.
 struct CommitBaseline {
-    groups: Table<(Table<i32>, Topics)>,
-    commits: Commits,
+    groups: Table<(Table<i32>, OffsetsByTopic)>,
+    commits: PendingCommits,
 }
 
 impl CommitBaseline {
     fn new(epochs: &[i32]) -> Self {
         let groups = epochs.iter().enumerate().map(|(group, &epoch)| {
             let members = Table::new(std::iter::once((Arc::from(member_id(group, 0)), epoch)));
-            (Arc::from(group_id(group)), (members, Topics::default()))
+            (Arc::from(group_id(group)), (members, OffsetsByTopic::default()))
         });
-        Self { groups: Table::new(groups), commits: Commits::default() }
+        Self { groups: Table::new(groups), commits: PendingCommits::default() }
     }
 
     fn commit(&mut self, commit: &CommitOffsets<'_>) {
@@ -112,10 +112,10 @@ fn commit(host: &mut Host, commit: &CommitOffsets<'_>) {
     );
 }
 
-/// Returns the next group index, in a scattered order.
-pub(crate) fn next_index(at: &mut usize, groups: usize) -> usize {
-    *at = (*at + 611_953) % groups;
-    *at
+/// Returns the next group index. A large stride defeats the CPU cache.
+pub(crate) fn next_index(cursor: &mut usize, groups: usize) -> usize {
+    *cursor = (*cursor + 611_953) % groups;
+    *cursor
 }
 
 pub(crate) fn bench(criterion: &mut Criterion) {
@@ -127,8 +127,8 @@ pub(crate) fn bench(criterion: &mut Criterion) {
     for count in [1_000, 100_000, 1_000_000] {
         let name = format!("consumer/heartbeat/{count}");
         let commits = [1, 10, 100].map(|size| (size, format!("consumer/commit of {size}/{count}")));
-        let is_chosen = is_measuring(&name) || commits.iter().any(|(_, name)| is_measuring(name));
-        if !is_chosen && count > 1_000 {
+        let is_selected = is_measuring(&name) || commits.iter().any(|(_, name)| is_measuring(name));
+        if !is_selected && count > 1_000 {
             continue;
         }
         let ids: Vec<_> = (0..count).map(|group| (group_id(group), member_id(group, 0))).collect();
@@ -143,31 +143,36 @@ pub(crate) fn bench(criterion: &mut Criterion) {
             expression: None,
             assignor: None,
             owned: None,
-            client_id: CLIENT.0,
-            client_host: CLIENT.1,
+            client_id: CLIENT_ID_AND_HOST.0,
+            client_host: CLIENT_ID_AND_HOST.1,
             version: 1,
         };
         let mut host = Host::empty(image.clone());
         let epochs = (0..count).map(|group| {
-            let joins = ConsumerHeartbeat {
+            let join_request = ConsumerHeartbeat {
                 rebalance_timeout_ms: 300_000,
                 topics: Some(&["orders"]),
                 owned: Some(&[]),
                 ..heartbeat(group, 0)
             };
-            send_heartbeat(&mut host, &joins)
+            send_heartbeat(&mut host, &join_request)
         });
         let epochs: Vec<i32> = epochs.collect();
         let groups = ids.iter().cloned().zip(&epochs);
         let groups = groups.map(|((group, member), &epoch)| (group, vec![(member, epoch)]));
-        let mut baseline = Baseline::new(groups, CLIENT);
+        let mut baseline = Baseline::new(groups, CLIENT_ID_AND_HOST);
         let (mut baseline_cursor, mut case_cursor) = (0, 0);
         paired(
             criterion,
             &name,
             || {
                 let group = next_index(&mut baseline_cursor, count);
-                baseline.heartbeat(&ids[group].0, &ids[group].1, epochs[group], black_box(CLIENT));
+                baseline.heartbeat(
+                    &ids[group].0,
+                    &ids[group].1,
+                    epochs[group],
+                    black_box(CLIENT_ID_AND_HOST),
+                );
             },
             || {
                 let group = next_index(&mut case_cursor, count);
@@ -176,20 +181,20 @@ pub(crate) fn bench(criterion: &mut Criterion) {
         );
         let mut baseline = CommitBaseline::new(&epochs);
         for (size, name) in commits {
-            let (offsets, used) =
+            let (offsets, active_groups) =
                 (&*offsets_to_commit(size), if size == 1 { count } else { MULTI_PARTITION_GROUPS });
             let request = |group: usize| {
                 let ((group_id, member_id), epoch) = (&ids[group], epochs[group]);
                 let caller = Caller { version: 9, member_id, instance_id: None, epoch };
                 CommitOffsets { group_id, caller, retention_ms: None, offsets: black_box(offsets) }
             };
-            (0..used).for_each(|group| baseline.commit(&request(group)));
-            (0..used).for_each(|group| commit(&mut host, &request(group)));
+            (0..active_groups).for_each(|group| baseline.commit(&request(group)));
+            (0..active_groups).for_each(|group| commit(&mut host, &request(group)));
             paired(
                 criterion,
                 &name,
-                || baseline.commit(&request(next_index(&mut baseline_cursor, used))),
-                || commit(&mut host, &request(next_index(&mut case_cursor, used))),
+                || baseline.commit(&request(next_index(&mut baseline_cursor, active_groups))),
+                || commit(&mut host, &request(next_index(&mut case_cursor, active_groups))),
             );
         }
     }

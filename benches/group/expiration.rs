@@ -26,22 +26,22 @@ pub(crate) fn bench(criterion: &mut Criterion) {
             continue;
         }
         let groups = offsets / OFFSETS_PER_GROUP;
-        let (mut due, mut host) = (BTreeSet::new(), Host::empty(ClusterImage::new()));
+        let (mut deadlines, mut host) = (BTreeSet::new(), Host::empty(ClusterImage::new()));
         let group_offsets = offsets_to_commit(OFFSETS_PER_GROUP as i32);
         for group in 0..groups {
             let caller = Caller { version: 9, member_id: "", instance_id: None, epoch: -1 };
             let (group_id, offsets) = (&*group_id(group), &*group_offsets);
             let commit = CommitOffsets { group_id, caller, retention_ms: None, offsets };
             host.call(|groups, env| groups.commit_offsets(RequestId(1), &commit, env), |_| {});
-            due.insert((1, group));
+            deadlines.insert((1, group));
         }
-        let mut next = 0;
+        let mut next_check = 0;
         let baseline = || {
-            let is_due = |&(due, _): &(i64, usize)| due <= black_box(0);
-            assert!(!due.first().is_some_and(is_due), "nothing is due");
-            next = black_box(next + INTERVAL_MS);
+            let is_due = |&(deadline, _): &(i64, usize)| deadline <= black_box(0);
+            assert!(!deadlines.first().is_some_and(is_due), "nothing is due");
+            next_check = black_box(next_check + INTERVAL_MS);
         };
         paired(criterion, &name, baseline, || host.advance(INTERVAL_MS));
-        assert_eq!(host.time_left(), Some(INTERVAL_MS), "the expiration has run");
+        assert_eq!(host.time_to_next_deadline(), Some(INTERVAL_MS), "the expiration has run");
     }
 }

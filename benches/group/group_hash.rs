@@ -1,8 +1,8 @@
-//! The metadata hash of a group: cached, and after one of its topics has changed. Also the check
-//! that a heartbeat makes when no metadata refresh is due.
+//! The metadata hash of a group: cached, and after one of its topics has changed. Also the check of
+//! the metadata refresh deadline that every heartbeat makes.
 //!
-//! Baseline: eight bytes per topic, hashed once. For a repeated subscription, a lookup of each name
-//! in a table.
+//! Baseline: hashes eight bytes per topic in one call. For a repeated subscription, looks up each
+//! topic name in a hash table.
 
 use criterion::Criterion;
 use foldhash::fast::FixedState;
@@ -12,7 +12,7 @@ use kafka_coordination::group::{GroupChange, GroupMetadata, MetadataHash, Subscr
 use std::hint::black_box;
 use twox_hash::XxHash3_64;
 
-use crate::cluster::{add_topics, cluster, name};
+use crate::cluster::{add_topics, cluster, topic_name};
 use crate::ratio::paired;
 
 /// Benchmarks four topic counts.
@@ -21,14 +21,14 @@ pub(crate) fn bench(criterion: &mut Criterion) {
         let mut image = cluster(3);
         add_topics(&mut image, topics, 1, 3);
         let mut subscriptions = Subscriptions::new(1);
-        subscriptions.subscribe("group", (0..topics).map(name));
+        subscriptions.subscribe("group", (0..topics).map(topic_name));
         black_box(subscriptions.metadata_hash("group", &image));
         let bytes: Vec<u8> = (0..u64::from(topics)).flat_map(u64::to_le_bytes).collect();
         let baseline = || _ = black_box(XxHash3_64::oneshot(black_box(&bytes)));
         let case = || _ = black_box(subscriptions.metadata_hash(black_box("group"), &image));
         paired(criterion, &format!("group/hash/{topics}"), baseline, case);
 
-        let changed = name(topics / 2);
+        let changed = topic_name(topics / 2);
         let baseline = || _ = black_box(XxHash3_64::oneshot(black_box(&bytes)));
         let case = || {
             let refreshed = subscriptions.on_metadata_update([changed.as_str()], &[], &image).len();
@@ -37,9 +37,9 @@ pub(crate) fn bench(criterion: &mut Criterion) {
         };
         paired(criterion, &format!("group/one topic changed/{topics}"), baseline, case);
 
-        let names: Vec<String> = (0..topics).map(name).collect();
+        let names: Vec<String> = (0..topics).map(topic_name).collect();
         let mut index = HashMap::with_hasher(FixedState::with_seed(1));
-        index.extend((0..topics).map(|topic| (name(topic), topic)));
+        index.extend((0..topics).map(|topic| (topic_name(topic), topic)));
         let baseline = || {
             let indexes = names.iter().filter_map(|name| index.get(black_box(name)));
             black_box(indexes.sum::<u32>());

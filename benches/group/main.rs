@@ -1,8 +1,8 @@
-//! Groups, topic hashes, metadata changes and committed offsets, each compared with a baseline on
-//! plain tables.
+//! Groups, topic hashes, metadata changes and committed offsets, each compared with a baseline that
+//! does the same work on bare hash tables and arrays.
 //!
-//! `cargo bench --bench group` prints the ratio of the two for each case, before Criterion's own
-//! figures.
+//! `cargo bench --bench group` prints the ratio of the crate's time to the baseline's for each
+//! case, before Criterion's own output.
 
 #![allow(
     clippy::cast_possible_truncation,

@@ -1,4 +1,4 @@
-//! A plain table keyed by name, for the baselines.
+//! A minimal hash table with string keys, for the baselines.
 
 use foldhash::fast::FixedState;
 use hashbrown::HashTable;

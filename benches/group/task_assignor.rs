@@ -1,4 +1,4 @@
-//! The sticky task assignor: two members in a process, four stateful tasks for each member in four
+//! The sticky task assignor: two members per process, four stateful tasks per member in four
 //! subtopologies, and one standby replica.
 //!
 //! Baseline: active and standby tasks are assigned round-robin, into a list for each member.
@@ -16,23 +16,25 @@ pub(crate) fn bench(criterion: &mut Criterion) {
         let subtopologies = ["0", "1", "2", "3"].map(|id| SubtopologySpec::new(id, size, true));
         let ids = (0..size).map(|n| (format!("member-{n:05}"), format!("process-{:05}", n / 2)));
         let ids: Vec<_> = ids.collect();
-        let new: Vec<_> =
+        let new_members: Vec<_> =
             ids.iter().map(|(id, process)| TaskMemberSpec::new(id, process)).collect();
-        let mut first = TaskGroupSpec::new(&subtopologies, &new);
-        first.standby_replicas = 1;
+        let mut first_assignment = TaskGroupSpec::new(&subtopologies, &new_members);
+        first_assignment.standby_replicas = 1;
 
-        let target = StickyTaskAssignor.assign(&first).expect("there are members");
-        let mut remaining = new[..new.len() - 1].to_vec();
+        let target = StickyTaskAssignor.assign(&first_assignment).expect("there are members");
+        let mut remaining = new_members[..new_members.len() - 1].to_vec();
         for (index, member) in remaining.iter_mut().enumerate() {
             (member.active, member.standby) = (target.active(index), target.standby(index));
         }
-        let mut one_left = first;
-        one_left.members = &remaining;
+        let mut after_leave = first_assignment;
+        after_leave.members = &remaining;
 
-        for (row, group) in [("first assignment", first), ("one member left", one_left)] {
+        for (case_name, group) in
+            [("first assignment", first_assignment), ("one member left", after_leave)]
+        {
             let baseline = || _ = black_box(round_robin(black_box(&group)));
             let case = || _ = black_box(StickyTaskAssignor.assign(black_box(&group)));
-            paired(criterion, &format!("sticky/{row}/{size}"), baseline, case);
+            paired(criterion, &format!("sticky/{case_name}/{size}"), baseline, case);
         }
     }
 }

@@ -9,7 +9,7 @@ use kafka_coordination::metadata::{MetadataImage, TopicView};
 use std::hint::black_box;
 use twox_hash::XxHash3_64;
 
-use crate::cluster::{RACKS, add_topics, cluster, id, name, replicas};
+use crate::cluster::{RACKS, add_topics, cluster, replicas, topic_id, topic_name};
 use crate::ratio::paired;
 
 /// Benchmarks three partition counts, on few and on many brokers.
@@ -17,42 +17,43 @@ pub(crate) fn bench(criterion: &mut Criterion) {
     for partitions in [1, 100, 10_000] {
         for brokers in [3, 300] {
             topic_hash_only(criterion, partitions, brokers);
-            after_a_change(criterion, partitions, brokers);
+            hash_after_change(criterion, partitions, brokers);
         }
     }
 }
 
-/// A topic stored in plain vectors, hashed with a cold and with a warm cache of racks.
+/// Benchmarks hashing a topic that is not in a metadata image, with a cold and a warm rack cache.
 fn topic_hash_only(criterion: &mut Criterion, partitions: i32, brokers: i32) {
     let image = cluster(brokers);
-    let lists: Vec<Vec<i32>> = (0..partitions).map(|it| replicas(it, brokers).to_vec()).collect();
-    let name = name(0);
-    let topic = TopicView::new(id(0), &name, &lists);
+    let replica_lists: Vec<Vec<i32>> =
+        (0..partitions).map(|it| replicas(it, brokers).to_vec()).collect();
+    let name = topic_name(0);
+    let topic = TopicView::new(topic_id(0), &name, &replica_lists);
     let mut baseline = Baseline::new(partitions, brokers);
     let bytes = baseline.buffer.clone();
     let mut hasher = TopicHasher::new();
     assert_eq!(hasher.topic_hash(&image, topic).as_i64(), hash(&bytes));
 
-    let title = format!("topic/cold rack cache/{brokers} brokers/{partitions}");
+    let case_name = format!("topic/cold rack cache/{brokers} brokers/{partitions}");
     let case = || _ = black_box(hasher.topic_hash(&image, black_box(topic)));
-    paired(criterion, &title, || _ = black_box(baseline.serialise()), case);
+    paired(criterion, &case_name, || _ = black_box(baseline.serialize_and_hash()), case);
 
     let mut hasher = hasher.with_image(&image);
-    let title = format!("topic/warm rack cache/{brokers} brokers/{partitions}");
+    let case_name = format!("topic/warm rack cache/{brokers} brokers/{partitions}");
     let case = || _ = black_box(hasher.topic_hash(black_box(topic)));
-    paired(criterion, &title, || _ = black_box(baseline.serialise()), case);
+    paired(criterion, &case_name, || _ = black_box(baseline.serialize_and_hash()), case);
 
-    let title = format!("topic/against XXH3 alone/{brokers} brokers/{partitions}");
+    let case_name = format!("topic/against XXH3 alone/{brokers} brokers/{partitions}");
     let case = || _ = black_box(hasher.topic_hash(black_box(topic)));
-    paired(criterion, &title, || _ = black_box(hash(black_box(&bytes))), case);
+    paired(criterion, &case_name, || _ = black_box(hash(black_box(&bytes))), case);
 }
 
 /// The total cost of a topic change: the topic hash and the group's metadata hash, computed from a
 /// metadata image.
-fn after_a_change(criterion: &mut Criterion, partitions: i32, brokers: i32) {
+fn hash_after_change(criterion: &mut Criterion, partitions: i32, brokers: i32) {
     let mut image = cluster(brokers);
     add_topics(&mut image, 1, partitions, brokers);
-    let name = name(0);
+    let name = topic_name(0);
     let mut subscriptions = Subscriptions::new(1);
     subscriptions.subscribe("group", [&name]);
     let mut baseline = Baseline::new(partitions, brokers);
@@ -60,8 +61,8 @@ fn after_a_change(criterion: &mut Criterion, partitions: i32, brokers: i32) {
         let refreshed = subscriptions.on_metadata_update([name.as_str()], &[], &image).len();
         black_box((refreshed, subscriptions.metadata_hash("group", &image)));
     };
-    let title = format!("topic/after a change/{brokers} brokers/{partitions}");
-    paired(criterion, &title, || _ = black_box(baseline.serialise()), case);
+    let case_name = format!("topic/after a change/{brokers} brokers/{partitions}");
+    paired(criterion, &case_name, || _ = black_box(baseline.serialize_and_hash()), case);
     assert_eq!(image.topic_by_name(&name).map(TopicView::partition_count), Some(partitions));
 }
 
@@ -76,26 +77,26 @@ impl Baseline {
     fn new(partitions: i32, brokers: i32) -> Self {
         let racks =
             |partition| replicas(partition, brokers).map(|broker| RACKS[broker as usize % 3]);
-        let (high, low) = uuid::Uuid::from(id(0)).as_u64_pair();
+        let (high, low) = uuid::Uuid::from(topic_id(0)).as_u64_pair();
         let mut id = [0; 16];
         id[..8].copy_from_slice(&high.to_le_bytes());
         id[8..].copy_from_slice(&low.to_le_bytes());
         let mut baseline = Self {
             id,
-            name: name(0),
+            name: topic_name(0),
             racks: (0..partitions).map(racks).collect(),
             buffer: Vec::new(),
         };
-        baseline.serialise();
+        baseline.serialize_and_hash();
         baseline
     }
 
-    fn serialise(&mut self) -> i64 {
+    fn serialize_and_hash(&mut self) -> i64 {
         let Self { id, name, racks, buffer } = self;
         buffer.clear();
         buffer.push(0);
         buffer.extend_from_slice(id);
-        put(buffer, name);
+        put_utf16(buffer, name);
         buffer.extend_from_slice(&(racks.len() as i32).to_le_bytes());
         for (partition, racks) in (0_i32..).zip(&*racks) {
             buffer.extend_from_slice(&partition.to_le_bytes());
@@ -103,7 +104,7 @@ impl Baseline {
             racks.sort_unstable();
             for rack in racks {
                 buffer.extend_from_slice(&(rack.len() as i32).to_le_bytes());
-                put(buffer, rack);
+                put_utf16(buffer, rack);
             }
         }
         hash(buffer)
@@ -111,7 +112,7 @@ impl Baseline {
 }
 
 /// Writes the UTF-16 code units of an ASCII string, then their count.
-fn put(buffer: &mut Vec<u8>, string: &str) {
+fn put_utf16(buffer: &mut Vec<u8>, string: &str) {
     buffer.extend(string.bytes().flat_map(|byte| [byte, 0]));
     buffer.extend_from_slice(&(string.len() as i32).to_le_bytes());
 }

@@ -1,4 +1,4 @@
-//! Voters as plain structs: not validated, not sorted, and without shared strings.
+//! The baseline for voter sets: structs that are not validated or sorted, and share no strings.
 
 use std::sync::Arc;
 
@@ -6,17 +6,17 @@ use std::sync::Arc;
 #[derive(Clone)]
 pub(crate) struct Voter {
     pub(crate) id: i32,
-    pub(crate) directory: [u8; 16],
+    pub(crate) directory_id: [u8; 16],
     pub(crate) endpoints: Vec<(String, String, u16)>,
     pub(crate) versions: (i16, i16),
 }
 
 /// Copies a set of shared voters, and adds one.
 pub(crate) fn add(voters: &[Arc<Voter>], voter: &Arc<Voter>) -> Vec<Arc<Voter>> {
-    let mut more = Vec::with_capacity(voters.len() + 1);
-    more.extend_from_slice(voters);
-    more.push(Arc::clone(voter));
-    more
+    let mut extended = Vec::with_capacity(voters.len() + 1);
+    extended.extend_from_slice(voters);
+    extended.push(Arc::clone(voter));
+    extended
 }
 
 fn to_u8(number: usize) -> u8 {
@@ -28,7 +28,7 @@ pub(crate) fn encode(voters: &[Voter], out: &mut Vec<u8>) {
     out.extend_from_slice(&[0, 0, to_u8(voters.len() + 1)]);
     for voter in voters {
         out.extend_from_slice(&voter.id.to_be_bytes());
-        out.extend_from_slice(&voter.directory);
+        out.extend_from_slice(&voter.directory_id);
         out.push(to_u8(voter.endpoints.len() + 1));
         for (name, host, port) in &voter.endpoints {
             out.push(to_u8(name.len() + 1));
@@ -47,16 +47,16 @@ pub(crate) fn encode(voters: &[Voter], out: &mut Vec<u8>) {
 
 /// Decodes a `VotersRecord`.
 pub(crate) fn decode(bytes: &[u8]) -> Vec<Voter> {
-    let mut at = 2;
+    let mut position = 2;
     let mut take = |length: usize| {
-        at += length;
-        &bytes[at - length..at]
+        position += length;
+        &bytes[position - length..position]
     };
     let count = usize::from(take(1)[0]) - 1;
     let mut voters = Vec::with_capacity(count);
     for _ in 0..count {
         let id = i32::from_be_bytes(take(4).try_into().expect("4 bytes"));
-        let directory = take(16).try_into().expect("16 bytes");
+        let directory_id = take(16).try_into().expect("16 bytes");
         let endpoint_count = usize::from(take(1)[0]) - 1;
         let mut endpoints = Vec::with_capacity(endpoint_count);
         for _ in 0..endpoint_count {
@@ -72,7 +72,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Vec<Voter> {
         let mut version = || i16::from_be_bytes(take(2).try_into().expect("2 bytes"));
         let versions = (version(), version());
         take(2);
-        voters.push(Voter { id, directory, endpoints, versions });
+        voters.push(Voter { id, directory_id, endpoints, versions });
     }
     voters
 }

@@ -1,4 +1,5 @@
-//! Three replicas in one process: messages arrive at once, and disks are buffers.
+//! Three `KRaft` replicas in one process. Messages arrive immediately, and disks are memory
+//! buffers.
 
 use bytes::Bytes;
 use kafka_coordination::RequestId;
@@ -24,7 +25,8 @@ const NODES: usize = 3;
 /// The number of recent batches that a node keeps for fetches.
 const RETAINED_BATCHES: usize = 8;
 
-/// A generator that returns a constant, to give each replica a different election timeout.
+/// A random number generator that returns a constant, so that each replica has a different election
+/// timeout.
 struct ConstantRandom(u32);
 
 impl Random for ConstantRandom {
@@ -34,13 +36,13 @@ impl Random for ConstantRandom {
 }
 
 /// The size of a memory page.
-const PAGE: usize = 4_096;
+const PAGE_SIZE: usize = 4_096;
 
 /// Returns a record value that starts in the middle of a page: copying between equal page offsets
 /// is slow.
 pub(crate) fn value(size: usize) -> Bytes {
-    let buffer = Bytes::from(vec![7; size + 2 * PAGE]);
-    let start = buffer.as_ptr().align_offset(PAGE) + PAGE / 2;
+    let buffer = Bytes::from(vec![7; size + 2 * PAGE_SIZE]);
+    let start = buffer.as_ptr().align_offset(PAGE_SIZE) + PAGE_SIZE / 2;
     buffer.slice(start..start + size)
 }
 
@@ -52,8 +54,8 @@ pub(crate) struct Disk {
 
 impl Disk {
     pub(crate) fn new() -> Self {
-        let buffer = vec![0; (64 << 10) + PAGE];
-        let start = buffer.as_ptr().align_offset(PAGE);
+        let buffer = vec![0; (64 << 10) + PAGE_SIZE];
+        let start = buffer.as_ptr().align_offset(PAGE_SIZE);
         Self { buffer, start }
     }
 
@@ -74,7 +76,7 @@ struct Node {
     /// The most recent batches.
     log: VecDeque<LogBatch>,
     disk: Disk,
-    awaiting: Vec<(RequestId, usize, Correlation)>,
+    pending_requests: Vec<(RequestId, usize, Correlation)>,
 }
 
 pub(crate) struct Cluster {
@@ -82,19 +84,19 @@ pub(crate) struct Cluster {
     messages: VecDeque<Message>,
     now: Monotonic,
     header: RequestHeader<'static>,
-    requests: u64,
-    /// Calls into replicas so far.
+    next_request_id: u64,
+    /// The number of calls into replicas so far.
     pub(crate) events: u64,
 }
 
-fn id(index: usize) -> i32 {
+fn node_id(index: usize) -> i32 {
     i32::try_from(index).expect("few nodes") + 1
 }
 
 fn voter(index: usize) -> VoterNode {
     let directory_id = DirectoryId::from_u128(index as u128 + 1).expect("not zero");
     VoterNode {
-        key: ReplicaKey::new(id(index), directory_id),
+        key: ReplicaKey::new(node_id(index), directory_id),
         endpoints: Endpoints::new([Endpoint::new(LISTENER, format!("n{index}"), 9_000)]),
         supported_versions: SupportedVersions::ALL,
     }
@@ -116,7 +118,7 @@ fn start(index: usize, now: Monotonic) -> Node {
     };
     let mut config = ReplicaConfig::new(quorum, "cluster", ListenerName::new(LISTENER));
     let bootstrap = (0..NODES).map(|index| Address {
-        id: -1 - id(index),
+        id: -1 - node_id(index),
         host: format!("n{index}").as_str().into(),
         port: 9_000,
     });
@@ -131,7 +133,7 @@ fn start(index: usize, now: Monotonic) -> Node {
     let mut random = ConstantRandom(u32::try_from(index * 300).expect("a small number"));
     let storage = Storage { election: None, log, control };
     let replica = Replica::start(config, storage, &mut random, now).expect("it starts");
-    Node { replica, random, log: VecDeque::new(), disk: Disk::new(), awaiting: Vec::new() }
+    Node { replica, random, log: VecDeque::new(), disk: Disk::new(), pending_requests: Vec::new() }
 }
 
 impl Node {
@@ -183,7 +185,7 @@ impl Cluster {
                 version: 18,
                 listener: ListenerName::new(LISTENER),
             },
-            requests: 0,
+            next_request_id: 0,
             events: 0,
         };
         while cluster.nodes.iter().any(|node| node.replica.log().high_watermark() == 0) {
@@ -244,9 +246,9 @@ impl Cluster {
             match message {
                 Message::Request { from, to, correlation, request } => {
                     let node = &mut self.nodes[to];
-                    let request_id = RequestId(self.requests);
-                    self.requests += 1;
-                    node.awaiting.push((request_id, from, correlation));
+                    let request_id = RequestId(self.next_request_id);
+                    self.next_request_id += 1;
+                    node.pending_requests.push((request_id, from, correlation));
                     let Node { replica, random, .. } = node;
                     match &request {
                         Request::Fetch(fetch) => {
@@ -259,7 +261,7 @@ impl Cluster {
                         Request::BeginQuorumEpoch(begin) => replica
                             .handle_begin_quorum_epoch(request_id, header, begin, random, now),
                         _ => {
-                            node.awaiting.pop();
+                            node.pending_requests.pop();
                         }
                     }
                     self.execute_effects(to);
@@ -298,13 +300,13 @@ impl Cluster {
                 self.messages.push_back(Message::Request { from: index, to, correlation, request });
             }
             ReplicaEffect::Reply { request, reply } => {
-                let awaiting = node.awaiting.iter().position(|(awaiting, ..)| *awaiting == request);
+                let position = node.pending_requests.iter().position(|(id, ..)| *id == request);
                 let (_, to, correlation) =
-                    node.awaiting.swap_remove(awaiting.expect("it has a request"));
+                    node.pending_requests.swap_remove(position.expect("it has a request"));
                 let response = match reply {
                     Reply::Vote(result) => Response::Vote(result),
                     Reply::BeginQuorumEpoch(result) => Response::BeginQuorumEpoch(result),
-                    Reply::Fetch(result) => Response::Fetch(read(node, result)),
+                    Reply::Fetch(result) => Response::Fetch(attach_records(node, result)),
                     _ => return,
                 };
                 self.messages.push_back(Message::Response { to, correlation, response });
@@ -327,7 +329,7 @@ impl Cluster {
     }
 }
 
-fn read(
+fn attach_records(
     node: &Node,
     response: Answer<FetchedRecords<Option<kafka_coordination::kraft::ReadRecords>>>,
 ) -> Answer<FetchedRecords<Vec<LogBatch>>> {

@@ -1,7 +1,8 @@
-//! The metadata quorum, compared with a baseline on plain tables.
+//! The metadata quorum, compared with a baseline that does the same work on bare structs and
+//! arrays.
 //!
-//! `cargo bench --bench kraft` prints, before Criterion's own figures, one line per case with the
-//! ratio of the two.
+//! `cargo bench --bench kraft` prints the ratio of the crate's time to the baseline's for each
+//! case, before Criterion's own output.
 
 #![allow(
     clippy::expect_used,

@@ -9,7 +9,7 @@ use std::time::Instant;
 
 /// A batch is copied once to the disk of each of the three replicas.
 const COPIES: usize = 3;
-/// The number of batches over which events are counted.
+/// The number of batches over which the calls into replicas are counted.
 const BATCHES: u32 = 100_000;
 
 /// Benchmarks appends of three sizes, replicated and committed, and polls that find nothing to do.
@@ -30,12 +30,12 @@ pub(crate) fn bench(criterion: &mut Criterion) {
         };
         paired(criterion, &format!("replica/append and replicate/{name}"), baseline, case);
     }
-    events();
+    print_call_rate();
     idle(criterion);
 }
 
 /// Prints the number of calls into replicas, per second and per batch.
-fn events() {
+fn print_call_rate() {
     let name = "replica/events";
     if !is_measuring(name) {
         return;
@@ -52,8 +52,8 @@ fn events() {
     let events = cluster.events - before;
     let (per_batch, total) =
         (events / u64::from(BATCHES), u32::try_from(events).expect("the count fits in u32"));
-    let million = f64::from(total) / seconds / 1e6;
-    println!("figure {name}: {million:.2} million a second, {per_batch} a batch");
+    let millions_per_second = f64::from(total) / seconds / 1e6;
+    println!("figure {name}: {millions_per_second:.2} million a second, {per_batch} a batch");
 }
 
 /// Benchmarks polls that find nothing to do. The baseline compares one deadline.

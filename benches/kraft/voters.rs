@@ -9,9 +9,9 @@ use kafka_coordination::kraft::voters::{
 use std::hint::black_box;
 use std::sync::Arc;
 
-const NAME: &str = "CONTROLLER";
+const LISTENER: &str = "CONTROLLER";
 
-fn directory(id: i32) -> u128 {
+fn directory_id(id: i32) -> u128 {
     (0x0123_4567_89ab_cdef << 64) + u128::from(id.unsigned_abs())
 }
 
@@ -25,17 +25,17 @@ fn host(id: i32) -> String {
 
 fn node(id: i32) -> VoterNode {
     VoterNode {
-        key: ReplicaKey::from_wire(id, directory(id)),
-        endpoints: Endpoints::new([Endpoint::new(NAME, host(id), port(id))]),
+        key: ReplicaKey::from_wire(id, directory_id(id)),
+        endpoints: Endpoints::new([Endpoint::new(LISTENER, host(id), port(id))]),
         supported_versions: SupportedVersions::ALL,
     }
 }
 
-fn plain(id: i32) -> Voter {
+fn baseline_voter(id: i32) -> Voter {
     Voter {
         id,
-        directory: directory(id).to_be_bytes(),
-        endpoints: vec![(NAME.into(), host(id), port(id))],
+        directory_id: directory_id(id).to_be_bytes(),
+        endpoints: vec![(LISTENER.into(), host(id), port(id))],
         versions: (0, 1),
     }
 }
@@ -44,21 +44,22 @@ fn plain(id: i32) -> Voter {
 pub(crate) fn bench(criterion: &mut Criterion) {
     for size in [3, 5, 9] {
         let set: VoterSet = (0..size).map(node).collect();
-        let plain_set: Vec<_> = (0..size).map(plain).collect();
+        let baseline_set: Vec<_> = (0..size).map(baseline_voter).collect();
 
-        let shared: Vec<_> = plain_set.iter().cloned().map(Arc::new).collect();
-        let (one, plain_one) = (node(size), Arc::new(plain(size)));
-        let baseline = || drop(black_box(baseline::add(black_box(&shared), &plain_one)));
-        let case = || drop(black_box(black_box(&set).add_voter(one.clone())));
+        let shared_voters: Vec<_> = baseline_set.iter().cloned().map(Arc::new).collect();
+        let (new_voter, new_baseline_voter) = (node(size), Arc::new(baseline_voter(size)));
+        let baseline =
+            || drop(black_box(baseline::add(black_box(&shared_voters), &new_baseline_voter)));
+        let case = || drop(black_box(black_box(&set).add_voter(new_voter.clone())));
         paired(criterion, &format!("voters/add/{size}"), baseline, case);
 
         let (mut baseline_out, mut out) = (Vec::new(), Vec::new());
-        baseline::encode(&plain_set, &mut baseline_out);
+        baseline::encode(&baseline_set, &mut baseline_out);
         set.encode(&mut out).expect("short strings");
         assert_eq!(baseline_out, out);
         let baseline = || {
             baseline_out.clear();
-            baseline::encode(black_box(&plain_set), &mut baseline_out);
+            baseline::encode(black_box(&baseline_set), &mut baseline_out);
             black_box(&baseline_out);
         };
         let case = || {

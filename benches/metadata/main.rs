@@ -1,7 +1,8 @@
-//! Loading a snapshot and single changes, compared with decoding the same records into a plain
-//! table.
+//! Loading a metadata snapshot and single `PartitionChangeRecord`s, compared with a baseline that
+//! decodes the same records into a hash map.
 //!
-//! `cargo bench --features cluster --bench metadata` prints the ratio of the two for each case.
+//! `cargo bench --features cluster --bench metadata` prints the ratio of the crate's time to the
+//! baseline's for each case.
 
 #![allow(
     clippy::cast_possible_truncation,
@@ -46,7 +47,7 @@ fn apply(table: &mut Table, value: &[u8]) {
     }
 }
 
-fn fill(values: &[Vec<u8>]) -> Table {
+fn baseline_load(values: &[Vec<u8>]) -> Table {
     let mut table = Table::with_capacity(values.len());
     for value in values {
         apply(&mut table, value);
@@ -54,9 +55,9 @@ fn fill(values: &[Vec<u8>]) -> Table {
     table
 }
 
-fn load(file: &[u8]) -> MetadataLoader {
+fn load(snapshot_bytes: &[u8]) -> MetadataLoader {
     let mut loader = MetadataLoader::new();
-    loader.load_snapshot(1, 1, file).expect("it is valid");
+    loader.load_snapshot(1, 1, snapshot_bytes).expect("it is valid");
     black_box(loader.publish());
     loader
 }
@@ -66,18 +67,18 @@ fn main() {
     for size in [100, 10_000] {
         let topics = PARTITIONS / size;
         let values = records(topics as u32, size);
-        let file = snapshot(&values);
+        let snapshot_bytes = snapshot(&values);
         ratio::paired(
             &mut criterion,
             &format!("loader/snapshot/{size}"),
-            || drop(black_box(fill(&values))),
-            || drop(black_box(load(&file))),
+            || drop(black_box(baseline_load(&values))),
+            || drop(black_box(load(&snapshot_bytes))),
         );
 
         let changes: Vec<_> =
             (0..1_024).map(|n| election((n * 31 % topics) as u32, n * 7_919 % size)).collect();
         let mut batches: Vec<_> = changes.chunks(1).map(|change| batch(0, 1, change)).collect();
-        let (mut table, mut loader) = (fill(&values), load(&file));
+        let (mut table, mut loader) = (baseline_load(&values), load(&snapshot_bytes));
         let (mut changes, mut indexes) = (changes.iter().cycle(), (0..batches.len()).cycle());
         ratio::paired(
             &mut criterion,

@@ -16,8 +16,8 @@
 mod metadata_log;
 #[path = "../support/ratio.rs"]
 mod ratio;
-#[path = "../../tests/support/replicas.rs"]
-mod replicas;
+#[path = "../../tests/support/replicating_broker.rs"]
+mod replicating_broker;
 
 use core::hint::black_box;
 use criterion::Criterion;
@@ -29,7 +29,7 @@ use kafka_coordination::partition::{
     ReplicaManager, ReplicationConfig,
 };
 use kafka_coordination::{ErrorCode, RequestId, TopicIdPartition, TopicName};
-use replicas::{Broker, NOW, TOPIC};
+use replicating_broker::{Broker, NOW, TOPIC};
 use std::collections::HashMap;
 
 const PARTITIONS: i32 = 100_000;
@@ -48,34 +48,35 @@ fn main() {
 /// Benchmarks high watermark updates. Each fetch is for a different partition. The baseline takes
 /// the minimum of three log end offsets.
 fn high_watermark(criterion: &mut Criterion, size: i32) {
-    const END: i64 = 1 << 40;
+    const LOG_END_OFFSET: i64 = 1 << 40;
     let (mut manager, keys) = broker(1, size);
     for key in &keys {
         let append = manager.begin_append(*key, Acks::Leader, None).unwrap();
-        manager.appended(append, END - 1, NOW).unwrap();
-        fetch(&mut manager, *key, 3, END);
+        manager.appended(append, LOG_END_OFFSET - 1, NOW).unwrap();
+        fetch(&mut manager, *key, 3, LOG_END_OFFSET);
     }
-    let mut rows = vec![([END, 0, END], 0); keys.len()];
-    let (mut indexes, mut keys) = ((0..rows.len()).cycle().zip(1..), keys.iter().cycle().zip(1..));
+    let mut baseline_partitions = vec![([LOG_END_OFFSET, 0, LOG_END_OFFSET], 0); keys.len()];
+    let (mut indexes, mut keys) =
+        ((0..baseline_partitions.len()).cycle().zip(1..), keys.iter().cycle().zip(1..));
     ratio::paired(
         criterion,
         &format!("leader/high watermark/{size}"),
         || {
             let (index, offset) = indexes.next().unwrap();
-            let (ends, high_watermark) = black_box(&mut rows[index]);
-            ends[1] = offset;
-            *high_watermark = ends.iter().copied().fold(END, i64::min);
+            let (end_offsets, high_watermark) = black_box(&mut baseline_partitions[index]);
+            end_offsets[1] = offset;
+            *high_watermark = end_offsets.iter().copied().fold(LOG_END_OFFSET, i64::min);
         },
         || {
             let (key, offset) = keys.next().unwrap();
             fetch(&mut manager, *key, 2, offset);
-            drain(&mut manager);
+            drain_effects(&mut manager);
         },
     );
 }
 
-/// An idle fetch and a lag check, through the `broker` layer and a session cache. The baselines
-/// store one timestamp and compare one timestamp.
+/// Benchmarks an idle follower fetch and the check for lagging followers, through the `broker`
+/// layer and a fetch session cache. One baseline stores a timestamp, and the other compares one.
 fn idle(criterion: &mut Criterion, size: i32) {
     let mut broker = Broker::new("orders", size, 1);
     broker.start_followers();
@@ -111,7 +112,7 @@ fn leader(criterion: &mut Criterion) {
                 for replica_id in [2, 3] {
                     fetch(&mut manager, key, replica_id, offset + 1);
                 }
-                drain(&mut manager);
+                drain_effects(&mut manager);
             });
         });
     }
@@ -121,7 +122,7 @@ fn follower(criterion: &mut Criterion) {
     let (mut manager, keys) = broker(2, PARTITIONS);
     let key = *keys.first().unwrap();
     let mut session = FetcherSession::new(1);
-    let mut round = |has_records: bool| {
+    let mut fetch_once = |has_records: bool| {
         let (fetch, partitions) = manager.begin_fetch(2, NOW).unwrap();
         let changed = partitions.changed().map(|it| SessionPartition {
             id: it.id.topic_id,
@@ -153,11 +154,12 @@ fn follower(criterion: &mut Criterion) {
             manager.log_updated(update.unwrap()).unwrap();
         }
         manager.finish_fetch(fetch, error, NOW);
-        drain(&mut manager);
+        drain_effects(&mut manager);
     };
-    round(false);
-    criterion.bench_function("follower/idle fetch", |bencher| bencher.iter(|| round(false)));
-    criterion.bench_function("follower/fetch of one batch", |bencher| bencher.iter(|| round(true)));
+    fetch_once(false);
+    criterion.bench_function("follower/idle fetch", |bencher| bencher.iter(|| fetch_once(false)));
+    criterion
+        .bench_function("follower/fetch of one batch", |bencher| bencher.iter(|| fetch_once(true)));
 }
 
 /// Returns the replica manager of broker 1, with partitions that are all led by `leader_id`.
@@ -171,7 +173,7 @@ fn broker(leader_id: i32, partitions: i32) -> (ReplicaManager, Vec<PartitionKey>
         let id = TopicIdPartition::new(TOPIC, index);
         let key = manager.open(id, topic.clone(), LogState::default(), 2).unwrap();
         let _ = manager.apply_registration(key, &registration, NOW).unwrap();
-        drain(&mut manager);
+        drain_effects(&mut manager);
         key
     };
     let keys = (0..partitions).map(open).collect();
@@ -190,6 +192,6 @@ fn fetch(manager: &mut ReplicaManager, key: PartitionKey, replica_id: i32, fetch
     black_box(manager.follower_fetch(key, &fetch, NOW).unwrap());
 }
 
-fn drain(manager: &mut ReplicaManager) {
+fn drain_effects(manager: &mut ReplicaManager) {
     while black_box(manager.poll_effect()).is_some() {}
 }

@@ -1,9 +1,10 @@
 //! Appending one client batch: in sequence, as a duplicate, and from a new producer.
 //!
-//! Baseline: a table from ids to indexes and states in a vector. The sequence is checked first, and
-//! duplicates are searched only if it is wrong.
+//! Baseline: producer states in a vector, with a hash map from producer id to index. The sequence
+//! is checked first, and the retained batches are searched for a duplicate only if it is out of
+//! order.
 
-use crate::baseline::{BatchMetadata, Slab};
+use crate::baseline::{BaselineStates, BatchMetadata};
 use crate::ratio::paired;
 use criterion::Criterion;
 use kafka_coordination::Timestamp;
@@ -18,11 +19,12 @@ const NOW: Timestamp = Timestamp::from_millis(1_000_000);
 pub(crate) fn bench(criterion: &mut Criterion) {
     for producers in [1, 1_000, 100_000, 1_000_000] {
         let mut order = RandomOrder::new(producers);
-        let (mut slab, mut states) = (Slab::new(), ProducerStates::new(config()));
+        let (mut baseline_states, mut states) =
+            (BaselineStates::new(), ProducerStates::new(config()));
         let mut sequences = vec![0_i32; producers as usize];
         for sequence in 0..5 {
             for producer in 0..producers {
-                baseline_append(&mut slab, producer, sequence);
+                baseline_append(&mut baseline_states, producer, sequence);
                 append(&mut states, producer, sequence);
             }
         }
@@ -33,7 +35,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
         let baseline = || {
             let producer = baseline_order.next();
             let sequence = &mut baseline_sequences[producer as usize];
-            assert!(!baseline_append(&mut slab, producer, *sequence));
+            assert!(!baseline_append(&mut baseline_states, producer, *sequence));
             *sequence += 1;
         };
         let case = || {
@@ -48,7 +50,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
         let baseline = || {
             let producer = baseline_order.next();
             assert!(baseline_append(
-                &mut slab,
+                &mut baseline_states,
                 producer,
                 baseline_sequences[producer as usize] - 3
             ));
@@ -65,13 +67,14 @@ pub(crate) fn bench(criterion: &mut Criterion) {
 /// Benchmarks first appends of new producers. Their ids are consecutive, as brokers assign them.
 fn new_producers(criterion: &mut Criterion) {
     for producers in [1_000, 100_000, 1_000_000] {
-        let (mut slab, mut states) = (Slab::new(), ProducerStates::new(config()));
+        let (mut baseline_states, mut states) =
+            (BaselineStates::new(), ProducerStates::new(config()));
         let (mut baseline_next, mut next) = (0, 0);
         let baseline = || {
             if baseline_next == producers {
-                (slab, baseline_next) = (Slab::new(), 0);
+                (baseline_states, baseline_next) = (BaselineStates::new(), 0);
             }
-            baseline_append(&mut slab, baseline_next, 0);
+            baseline_append(&mut baseline_states, baseline_next, 0);
             baseline_next += 1;
         };
         let case = || {
@@ -89,7 +92,7 @@ fn config() -> ProducerConfig {
     ProducerConfig::default().with_hash_seed(0x5eed)
 }
 
-/// Producers in random order.
+/// Generates producer ids in random order.
 #[derive(Clone)]
 struct RandomOrder {
     producers: i64,
@@ -110,14 +113,14 @@ impl RandomOrder {
 }
 
 /// Appends one record to the baseline. Returns whether it is a duplicate.
-fn baseline_append(slab: &mut Slab, producer_id: i64, sequence: i32) -> bool {
+fn baseline_append(baseline_states: &mut BaselineStates, producer_id: i64, sequence: i32) -> bool {
     let metadata = BatchMetadata {
         last_offset: i64::from(sequence),
         timestamp: NOW.as_millis(),
         last_sequence: sequence,
         offset_delta: 0,
     };
-    black_box(slab.append(producer_id, sequence, metadata)).is_some()
+    black_box(baseline_states.append(producer_id, sequence, metadata)).is_some()
 }
 
 /// Appends one record. Returns whether it is a duplicate.

@@ -1,4 +1,4 @@
-//! The baseline: producer states on plain tables and arrays, with no checks beyond what the
+//! The baseline: producer states in a hash map and arrays, with only the validation that the
 //! response needs, no transactions and no transaction verification.
 
 use foldhash::fast::FixedState;
@@ -21,20 +21,20 @@ pub(crate) struct State {
     pub(crate) batches: [BatchMetadata; 5],
     pub(crate) producer_id: i64,
     pub(crate) timestamp: i64,
-    pub(crate) transaction: i64,
+    pub(crate) current_txn_first_offset: i64,
     pub(crate) coordinator_epoch: i32,
     pub(crate) epoch: i16,
-    pub(crate) newest: u8,
-    pub(crate) len: u8,
+    pub(crate) newest_index: u8,
+    pub(crate) batch_count: u8,
 }
 
 /// Producer states in a vector, indexed by producer id.
-pub(crate) struct Slab {
+pub(crate) struct BaselineStates {
     index: HashMap<i64, u32, FixedState>,
     states: Vec<State>,
 }
 
-impl Slab {
+impl BaselineStates {
     pub(crate) fn new() -> Self {
         Self { index: HashMap::with_hasher(FixedState::with_seed(SEED)), states: Vec::new() }
     }
@@ -53,20 +53,20 @@ impl Slab {
                 batches: [BatchMetadata::default(); 5],
                 producer_id,
                 timestamp: -1,
-                transaction: -1,
+                current_txn_first_offset: -1,
                 coordinator_epoch: -1,
                 epoch: 0,
-                newest: 4,
-                len: 0,
+                newest_index: 4,
+                batch_count: 0,
             });
             states.len() as u32 - 1
         });
         let state = &mut states[slot as usize];
-        let newest = state.batches[usize::from(state.newest)];
-        if state.len > 0 && newest.last_sequence.wrapping_add(1) & i32::MAX != sequence {
-            let is_match = |known: &&BatchMetadata| {
-                known.last_sequence == batch.last_sequence
-                    && known.offset_delta == batch.offset_delta
+        let newest = state.batches[usize::from(state.newest_index)];
+        if state.batch_count > 0 && newest.last_sequence.wrapping_add(1) & i32::MAX != sequence {
+            let is_match = |retained: &&BatchMetadata| {
+                retained.last_sequence == batch.last_sequence
+                    && retained.offset_delta == batch.offset_delta
             };
             return state
                 .batches
@@ -75,9 +75,9 @@ impl Slab {
                 .copied()
                 .or_else(|| Some(BatchMetadata::default()));
         }
-        state.newest = if state.newest == 4 { 0 } else { state.newest + 1 };
-        state.batches[usize::from(state.newest)] = batch;
-        state.len = (state.len + 1).min(5);
+        state.newest_index = if state.newest_index == 4 { 0 } else { state.newest_index + 1 };
+        state.batches[usize::from(state.newest_index)] = batch;
+        state.batch_count = (state.batch_count + 1).min(5);
         state.timestamp = batch.timestamp;
         None
     }

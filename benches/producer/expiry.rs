@@ -21,34 +21,35 @@ const ROUNDS: usize = 11;
 /// Benchmarks three counts of producers.
 pub(crate) fn bench(criterion: &mut Criterion) {
     for producers in [10_000, 100_000, 1_000_000] {
-        let early = Timestamp::from_millis(LAST_TIMESTAMP + EXPIRATION_MS - 1);
-        let mut states = loaded(producers);
-        let stamps = vec![LAST_TIMESTAMP; producers as usize];
+        let before_expiration = Timestamp::from_millis(LAST_TIMESTAMP + EXPIRATION_MS - 1);
+        let mut states = loaded_states(producers);
+        let timestamps = vec![LAST_TIMESTAMP; producers as usize];
         let baseline = || {
-            let last = black_box(LAST_TIMESTAMP - 1);
-            black_box(stamps.iter().filter(|&&stamp| stamp <= last).count());
+            let cutoff = black_box(LAST_TIMESTAMP - 1);
+            black_box(timestamps.iter().filter(|&&timestamp| timestamp <= cutoff).count());
         };
-        let case = || assert_eq!(states.expire(early), 0);
+        let case = || assert_eq!(states.expire(before_expiration), 0);
         paired(criterion, &format!("expiry/none due/{producers}"), baseline, case);
-        all_due(criterion, producers);
+        all_expired(criterion, producers);
     }
 }
 
-fn all_due(criterion: &mut Criterion, producers: i64) {
+fn all_expired(criterion: &mut Criterion, producers: i64) {
     let name = format!("expiry/all due/{producers}");
-    let due = Timestamp::from_millis(LAST_TIMESTAMP + EXPIRATION_MS);
+    let expiration_time = Timestamp::from_millis(LAST_TIMESTAMP + EXPIRATION_MS);
     if is_measuring(&name) {
         let mut rounds: Vec<_> = (0..ROUNDS)
             .map(|_| {
                 let mut table = table(producers);
                 let start = Instant::now();
-                let left = table.iter().filter(|(_, stamp)| **stamp > black_box(LAST_TIMESTAMP));
-                table = left.map(|(id, stamp)| (*id, *stamp)).collect();
+                let remaining =
+                    table.iter().filter(|(_, timestamp)| **timestamp > black_box(LAST_TIMESTAMP));
+                table = remaining.map(|(id, timestamp)| (*id, *timestamp)).collect();
                 black_box(&table);
                 let baseline = start.elapsed();
-                let mut states = loaded(producers);
+                let mut states = loaded_states(producers);
                 let start = Instant::now();
-                black_box(states.expire(due));
+                black_box(states.expire(expiration_time));
                 (baseline.as_secs_f64() * 1e9, start.elapsed().as_secs_f64() * 1e9)
             })
             .collect();
@@ -61,9 +62,9 @@ fn all_due(criterion: &mut Criterion, producers: i64) {
     group.sample_size(10);
     group.bench_function("crate", |bencher| {
         bencher.iter_batched(
-            || loaded(producers),
+            || loaded_states(producers),
             |mut states| {
-                states.expire(due);
+                states.expire(expiration_time);
                 states
             },
             BatchSize::PerIteration,
@@ -78,8 +79,8 @@ fn table(producers: i64) -> HashMap<i64, i64, FixedState> {
     table
 }
 
-/// Producers without batches, all last seen at the same time.
-fn loaded(producers: i64) -> ProducerStates {
+/// Returns the states of producers without batches, all with the same last timestamp.
+fn loaded_states(producers: i64) -> ProducerStates {
     let mut states = ProducerStates::new(ProducerConfig::default());
     let entries = (0..producers).map(|producer_id| SnapshotEntry {
         producer_id,

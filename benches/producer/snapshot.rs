@@ -25,15 +25,15 @@ pub(crate) fn bench(criterion: &mut Criterion) {
 
     let mut states = ProducerStates::new(ProducerConfig::default());
     load(&mut states, &bytes);
-    let plain: Vec<_> = (0..PRODUCERS).map(entry).map(state).collect();
+    let baseline_states: Vec<_> = (0..PRODUCERS).map(entry).map(state).collect();
     let (mut baseline_out, mut out) = (Vec::new(), Vec::new());
-    write(&plain, &mut baseline_out);
+    baseline_encode(&baseline_states, &mut baseline_out);
     states.encode_snapshot(&mut out);
     assert_eq!(baseline_out, out);
     assert_eq!(bytes, out);
     let baseline = || {
         baseline_out.clear();
-        write(&plain, &mut baseline_out);
+        baseline_encode(&baseline_states, &mut baseline_out);
         black_box(&baseline_out);
     };
     let case = || {
@@ -43,7 +43,7 @@ pub(crate) fn bench(criterion: &mut Criterion) {
     };
     paired(criterion, "snapshot/to bytes/100000", baseline, case);
 
-    let baseline = || drop(black_box(read(&bytes)));
+    let baseline = || drop(black_box(baseline_load(&bytes)));
     let case = || {
         let mut states = ProducerStates::new(ProducerConfig::default());
         load(&mut states, &bytes);
@@ -83,20 +83,20 @@ fn state(entry: SnapshotEntry) -> State {
         batches,
         producer_id: entry.producer_id,
         timestamp: entry.timestamp,
-        transaction: entry.current_txn_first_offset,
+        current_txn_first_offset: entry.current_txn_first_offset,
         coordinator_epoch: entry.coordinator_epoch,
         epoch: entry.producer_epoch,
-        newest: 0,
-        len: 1,
+        newest_index: 0,
+        batch_count: 1,
     }
 }
 
-fn write(states: &[State], out: &mut Vec<u8>) {
+fn baseline_encode(states: &[State], out: &mut Vec<u8>) {
     out.reserve(10 + states.len() * 46);
     out.extend_from_slice(&[0, 1, 0, 0, 0, 0]);
     out.extend_from_slice(&(states.len() as u32).to_be_bytes());
     for state in states {
-        let newest = &state.batches[usize::from(state.newest)];
+        let newest = &state.batches[usize::from(state.newest_index)];
         let mut entry = [0; 46];
         entry[..8].copy_from_slice(&state.producer_id.to_be_bytes());
         entry[8..10].copy_from_slice(&state.epoch.to_be_bytes());
@@ -105,22 +105,26 @@ fn write(states: &[State], out: &mut Vec<u8>) {
         entry[22..26].copy_from_slice(&newest.offset_delta.to_be_bytes());
         entry[26..34].copy_from_slice(&state.timestamp.to_be_bytes());
         entry[34..38].copy_from_slice(&state.coordinator_epoch.to_be_bytes());
-        entry[38..].copy_from_slice(&state.transaction.to_be_bytes());
+        entry[38..].copy_from_slice(&state.current_txn_first_offset.to_be_bytes());
         out.extend_from_slice(&entry);
     }
     let checksum = crc32c::crc32c(&out[6..]);
     out[2..6].copy_from_slice(&checksum.to_be_bytes());
 }
 
-fn read(bytes: &[u8]) -> (HashMap<i64, u32, FixedState>, Vec<State>) {
+fn baseline_load(bytes: &[u8]) -> (HashMap<i64, u32, FixedState>, Vec<State>) {
     let checksum = crc32c::crc32c(&bytes[6..]);
     assert_eq!(checksum.to_be_bytes(), bytes[2..6]);
     let count = bytes.len() / 46;
     let mut index = HashMap::with_capacity_and_hasher(count, FixedState::with_seed(1));
     let mut states = Vec::with_capacity(count);
     for entry in bytes[10..].chunks_exact(46) {
-        let i64_at = |at: usize| i64::from_be_bytes(entry[at..at + 8].try_into().expect("8 bytes"));
-        let i32_at = |at: usize| i32::from_be_bytes(entry[at..at + 4].try_into().expect("4 bytes"));
+        let i64_at = |position: usize| {
+            i64::from_be_bytes(entry[position..position + 8].try_into().expect("8 bytes"))
+        };
+        let i32_at = |position: usize| {
+            i32::from_be_bytes(entry[position..position + 4].try_into().expect("4 bytes"))
+        };
         index.insert(i64_at(0), states.len() as u32);
         states.push(state(SnapshotEntry {
             producer_id: i64_at(0),

@@ -3,8 +3,8 @@
 use criterion::Criterion;
 use std::time::{Duration, Instant};
 
-/// The number of rounds, each with one sample of the baseline and one of the case. The figures are
-/// medians.
+/// The number of rounds, each with one sample of the baseline and one of the case. The printed
+/// times are medians.
 const ROUNDS: usize = 101;
 /// The minimum duration of a sample: short enough to be seldom interrupted.
 const SAMPLE_TIME: Duration = Duration::from_micros(300);
@@ -22,7 +22,7 @@ pub(crate) fn criterion() -> Criterion {
 /// baseline .. ns, crate .. ns, ratio ..`. The ratio is the median of the per-round ratios. Then
 /// passes both to Criterion.
 ///
-/// Without `--bench`, as under `cargo test`, each runs once.
+/// Without `--bench`, as under `cargo test`, `baseline` and `case` each run once.
 pub(crate) fn paired(
     criterion: &mut Criterion,
     name: &str,
@@ -31,7 +31,7 @@ pub(crate) fn paired(
 ) {
     if is_measuring(name) {
         let (baseline_iterations, case_iterations) =
-            (iterations(&mut baseline), iterations(&mut case));
+            (calibrate_iterations(&mut baseline), calibrate_iterations(&mut case));
         let mut rounds: Vec<_> = (0..ROUNDS)
             .map(|_| {
                 (
@@ -57,17 +57,18 @@ pub(crate) fn is_measuring(name: &str) -> bool {
     let arguments: Vec<_> = std::env::args().skip(1).collect();
     let mut filters = arguments.iter().filter(|argument| !argument.starts_with('-')).peekable();
     let is_exact = arguments.iter().any(|argument| argument == "--exact");
-    let passes = |filter: &String| if is_exact { name == filter } else { name.contains(filter) };
-    let is_chosen = filters.peek().is_none() || filters.any(passes);
-    is_chosen
+    let matches_filter =
+        |filter: &String| if is_exact { name == filter } else { name.contains(filter) };
+    let is_selected = filters.peek().is_none() || filters.any(matches_filter);
+    is_selected
         && arguments.iter().any(|argument| argument == "--bench")
         && !arguments.iter().any(|argument| argument == "--test")
 }
 
-/// Calibrates the iterations per sample, which is also the warm-up. Three tries in a row must reach
-/// `SAMPLE_TIME`: a single interrupted try would make samples so short that they run with cold
-/// caches.
-fn iterations(work: &mut impl FnMut()) -> u32 {
+/// Calibrates the iterations per sample, which is also the warm-up. Three consecutive attempts must
+/// reach `SAMPLE_TIME`: a single preempted attempt would make samples so short that they run with
+/// cold caches.
+fn calibrate_iterations(work: &mut impl FnMut()) -> u32 {
     let mut iterations = 1;
     while (0..3).any(|_| time(work, iterations) < SAMPLE_TIME) {
         iterations *= 2;
@@ -87,7 +88,7 @@ fn nanoseconds(work: &mut impl FnMut(), iterations: u32) -> f64 {
     time(work, iterations).as_secs_f64() * 1e9 / f64::from(iterations)
 }
 
-pub(crate) fn median(rounds: &mut [(f64, f64)], of: impl Fn((f64, f64)) -> f64) -> f64 {
-    rounds.sort_by(|one, other| of(*one).total_cmp(&of(*other)));
-    of(rounds[rounds.len() / 2])
+pub(crate) fn median(rounds: &mut [(f64, f64)], key: impl Fn((f64, f64)) -> f64) -> f64 {
+    rounds.sort_by(|one, other| key(*one).total_cmp(&key(*other)));
+    key(rounds[rounds.len() / 2])
 }

@@ -1,8 +1,8 @@
-//! The decision whether a heartbeat response requests the topology description, among many groups,
-//! compared with a baseline on plain tables.
+//! The decision whether a heartbeat response requests the topology description (KIP-1331), with
+//! many groups, compared with a baseline that does the same work on a bare hash map.
 //!
-//! `cargo bench --bench topology` prints, before Criterion's own figures, one line per case with
-//! the ratio of the two.
+//! `cargo bench --bench topology` prints the ratio of the crate's time to the baseline's for each
+//! case, before Criterion's own output.
 
 #![allow(
     clippy::cast_possible_truncation,
@@ -16,12 +16,12 @@
 )]
 
 mod baseline;
-mod gate;
+mod heartbeat;
 #[path = "../support/ratio.rs"]
 mod ratio;
 
 fn main() {
     let mut criterion = ratio::criterion();
-    gate::bench(&mut criterion);
+    heartbeat::bench(&mut criterion);
     criterion.final_summary();
 }

@@ -1,4 +1,4 @@
-//! Transactions on a plain table: only the necessary lookups, stores and records.
+//! The baseline for transactions: only the necessary hash table lookups, updates and records.
 
 use foldhash::fast::FixedState;
 use hashbrown::HashTable;
@@ -8,20 +8,20 @@ use std::hint::black_box;
 
 /// The fields of a `TransactionLogValue`, except the partitions.
 #[derive(Clone, Copy, Default)]
-struct Values {
+struct TransactionMetadata {
     producer_id: i64,
     epoch: i16,
     timeout_ms: i32,
     state: u8,
-    updated: i64,
-    started: i64,
+    last_update_ms: i64,
+    start_ms: i64,
     previous_producer_id: i64,
 }
 
 #[derive(Clone, Default)]
 struct Entry {
     id: Box<str>,
-    values: Values,
+    metadata: TransactionMetadata,
     partitions: Vec<(TopicName, i32)>,
 }
 
@@ -32,8 +32,8 @@ pub(crate) struct Baseline {
     index: HashTable<u32>,
     hasher: FixedState,
     out: Vec<u8>,
-    /// The pending transition: the request, the index of the entry, and its new values.
-    writes: Vec<(u64, usize, Values)>,
+    /// The pending transition: the request id, the index of the entry, and its new metadata.
+    writes: Vec<(u64, usize, TransactionMetadata)>,
     /// Completed requests, with producer id and epoch.
     responses: Vec<(u64, i64, i16)>,
     /// Markers in flight: the index of the entry, and the partition.
@@ -45,7 +45,7 @@ impl Baseline {
         let mut baseline = Self::default();
         for id in ids {
             let index = baseline.find_or_insert(id);
-            baseline.entries[index].values.timeout_ms = 60_000;
+            baseline.entries[index].metadata.timeout_ms = 60_000;
         }
         baseline
     }
@@ -69,24 +69,33 @@ impl Baseline {
         position
     }
 
-    /// Runs one transaction: adds two partitions one at a time, commits, writes both markers, and
-    /// completes it.
-    pub(crate) fn cycle(&mut self, id: &str, topic: &TopicName, now: i64) {
+    /// Runs one transaction: adds two partitions one at a time, writes `PrepareCommit`, writes both
+    /// markers, and writes `CompleteCommit`.
+    pub(crate) fn run_transaction(&mut self, id: &str, topic: &TopicName, now: i64) {
         for partition in [0, 1] {
             let index = self.find(id);
             let entry = &mut self.entries[index];
             if !entry.partitions.iter().any(|it| it.0 == *topic && it.1 == partition) {
                 entry.partitions.push((topic.clone(), partition));
             }
-            let values = Values { state: 1, started: now, updated: now, ..entry.values };
-            self.write(1, index, values);
+            let metadata = TransactionMetadata {
+                state: 1,
+                start_ms: now,
+                last_update_ms: now,
+                ..entry.metadata
+            };
+            self.write(1, index, metadata);
             self.complete_write();
         }
 
         let index = self.find(id);
-        let values = self.entries[index].values;
-        let epoch = (values.epoch + 1) & 0xfff;
-        self.write(2, index, Values { epoch, state: 2, updated: now, ..values });
+        let metadata = self.entries[index].metadata;
+        let epoch = (metadata.epoch + 1) & 0xfff;
+        self.write(
+            2,
+            index,
+            TransactionMetadata { epoch, state: 2, last_update_ms: now, ..metadata },
+        );
         self.complete_write();
         for (topic, partition) in &self.entries[index].partitions {
             self.markers.push((index, topic.clone(), *partition));
@@ -94,11 +103,13 @@ impl Baseline {
 
         while let Some((index, topic, partition)) = self.markers.pop() {
             let entry = &mut self.entries[index];
-            let marked = entry.partitions.iter().position(|it| it.0 == topic && it.1 == partition);
-            entry.partitions.swap_remove(marked.expect("it was added"));
+            let position =
+                entry.partitions.iter().position(|it| it.0 == topic && it.1 == partition);
+            entry.partitions.swap_remove(position.expect("it was added"));
             if entry.partitions.is_empty() {
-                let values = Values { state: 4, updated: now, ..entry.values };
-                self.write(0, index, values);
+                let metadata =
+                    TransactionMetadata { state: 4, last_update_ms: now, ..entry.metadata };
+                self.write(0, index, metadata);
                 self.complete_write();
             }
         }
@@ -106,16 +117,16 @@ impl Baseline {
 
     /// Commits the last write and completes its request.
     fn complete_write(&mut self) {
-        let (request, index, values) = self.writes.pop().expect("it was written");
-        self.entries[index].values = values;
+        let (request, index, metadata) = self.writes.pop().expect("it was written");
+        self.entries[index].metadata = metadata;
         if request != 0 {
-            self.responses.push((request, values.producer_id, values.epoch));
+            self.responses.push((request, metadata.producer_id, metadata.epoch));
         }
         black_box(self.responses.pop());
     }
 
-    fn write(&mut self, request: u64, index: usize, values: Values) {
-        self.writes.push((request, index, values));
+    fn write(&mut self, request: u64, index: usize, metadata: TransactionMetadata) {
+        self.writes.push((request, index, metadata));
         let Self { entries, out, .. } = self;
         let entry = &entries[index];
         out.clear();
@@ -123,10 +134,10 @@ impl Baseline {
         out.extend_from_slice(&(entry.id.len() as i16).to_be_bytes());
         out.extend_from_slice(entry.id.as_bytes());
         out.extend_from_slice(&[0, 1]);
-        out.extend_from_slice(&values.producer_id.to_be_bytes());
-        out.extend_from_slice(&values.epoch.to_be_bytes());
-        out.extend_from_slice(&values.timeout_ms.to_be_bytes());
-        out.push(values.state);
+        out.extend_from_slice(&metadata.producer_id.to_be_bytes());
+        out.extend_from_slice(&metadata.epoch.to_be_bytes());
+        out.extend_from_slice(&metadata.timeout_ms.to_be_bytes());
+        out.push(metadata.state);
         let topics = entry.partitions.chunk_by(|one, other| one.0 == other.0);
         out.push(topics.clone().count() as u8 + 1);
         for partitions in topics {
@@ -139,10 +150,10 @@ impl Baseline {
             }
             out.push(0);
         }
-        out.extend_from_slice(&values.updated.to_be_bytes());
-        out.extend_from_slice(&values.started.to_be_bytes());
+        out.extend_from_slice(&metadata.last_update_ms.to_be_bytes());
+        out.extend_from_slice(&metadata.start_ms.to_be_bytes());
         out.extend_from_slice(&[2, 0, 8]);
-        out.extend_from_slice(&values.previous_producer_id.to_be_bytes());
+        out.extend_from_slice(&metadata.previous_producer_id.to_be_bytes());
         out.extend_from_slice(&[2, 2, 0, 2]);
         black_box(&out);
     }
@@ -152,14 +163,16 @@ impl Baseline {
     pub(crate) fn load(&mut self, key: &[u8], value: &[u8]) {
         let id = str::from_utf8(&key[4..]).expect("a string");
         let index = self.find_or_insert(id);
-        let int64 = |at: usize| i64::from_be_bytes(*value[at..].first_chunk().expect("8 bytes"));
-        self.entries[index].values = Values {
+        let int64 = |position: usize| {
+            i64::from_be_bytes(*value[position..].first_chunk().expect("8 bytes"))
+        };
+        self.entries[index].metadata = TransactionMetadata {
             producer_id: int64(2),
             epoch: i16::from_be_bytes([value[10], value[11]]),
             timeout_ms: i32::from_be_bytes(*value[12..].first_chunk().expect("4 bytes")),
             state: value[16],
-            updated: int64(18),
-            started: int64(26),
+            last_update_ms: int64(18),
+            start_ms: int64(26),
             previous_producer_id: int64(37),
         };
     }

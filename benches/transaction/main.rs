@@ -1,7 +1,8 @@
-//! The transaction coordinator, compared with a baseline on plain tables.
+//! The transaction coordinator, compared with a baseline that does the same work on a bare hash
+//! table.
 //!
-//! `cargo bench --bench transaction` prints, before Criterion's own figures, one line per case with
-//! the ratio of the two.
+//! `cargo bench --bench transaction` prints the ratio of the crate's time to the baseline's for
+//! each case, before Criterion's own output.
 
 #![allow(
     clippy::cast_possible_truncation,
@@ -15,12 +16,12 @@
 )]
 
 mod baseline;
-mod cycle;
+mod coordinator;
 #[path = "../support/ratio.rs"]
 mod ratio;
 
 fn main() {
     let mut criterion = ratio::criterion();
-    cycle::bench(&mut criterion);
+    coordinator::bench(&mut criterion);
     criterion.final_summary();
 }

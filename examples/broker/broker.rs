@@ -57,7 +57,7 @@ impl Broker {
         let logs =
             Arc::new(LogManager::new(&limits, store.clone(), args.is_clustered(), producers));
         let mut config = args.static_config().replication();
-        let half_pool = i32::try_from(limits.pool / 2).unwrap_or(i32::MAX);
+        let half_pool = i32::try_from(limits.pool_bytes / 2).unwrap_or(i32::MAX);
         config.replica_fetch_response_max_bytes =
             config.replica_fetch_response_max_bytes.min(half_pool);
         let replication =

@@ -9,7 +9,7 @@
 //! with or without a group. See `--help` for its options. `broker.rs` creates and connects the
 //! parts. Where to start reading, by state machine:
 //!
-//! - fetch sessions: `fetch/mod.rs`, which passes every fetch to the crate's session cache;
+//! - fetch sessions: `fetch/mod.rs`, which passes every fetch to the fetch session cache;
 //! - producers and replication: `api/produce.rs`, `partition/mod.rs`, and `metadata/publisher.rs`
 //!   for changes of the metadata;
 //! - broker registration and heartbeats in a Kafka cluster: `metadata/member.rs`;
@@ -85,12 +85,12 @@ use tracing::{info, warn};
 fn main() -> ExitCode {
     let args = Args::parse().with_configs();
     memory::configure_allocator(&args);
-    let ended = run(args);
-    if let Err(error) = &ended {
+    let result = run(args);
+    if let Err(error) = &result {
         console::fatal(error);
     }
     console::finish();
-    ended.unwrap_or(ExitCode::FAILURE)
+    result.unwrap_or(ExitCode::FAILURE)
 }
 
 #[tokio::main]
@@ -139,7 +139,7 @@ async fn run(args: Args) -> Result<ExitCode, Box<dyn Error + Send + Sync>> {
     let serve = || {
         log_start(&broker);
         console::print_async(format_args!("listening on {address}"));
-        let _the_server_never_ends = ready.send(());
+        let _receiver_is_never_dropped = ready.send(());
     };
     if let MetadataSource::Quorum(quorum) = &broker.metadata_source {
         run_in_cluster(&broker, quorum, address, &mut signals, serve).await?;
@@ -187,7 +187,7 @@ async fn run_in_cluster(
     let mut member = std::pin::pin!(member::run(quorum, &advertised, &stop, serve));
     loop {
         tokio::select! {
-            ended = &mut member => return Ok(ended?),
+            result = &mut member => return Ok(result?),
             () = print_stats_until_shutdown(broker, signals) => stop.send_modify(|stop| {
                 *stop = if *stop == Shutdown::NotRequested { Shutdown::Controlled } else { Shutdown::Immediate };
             }),
@@ -204,8 +204,12 @@ fn create_topic(
     TopicName::validate(name).map_err(|error| error.to_string())?;
     if let Some(topic) = local.topics().by_name(name) {
         let count = topic.partition_count();
-        if let Some(wanted) = partitions.filter(|wanted| usize::try_from(*wanted) != Ok(count)) {
-            warn!("--topic {name}:{wanted} is ignored: the topic exists with {count} partitions");
+        if let Some(requested) =
+            partitions.filter(|requested| usize::try_from(*requested) != Ok(count))
+        {
+            warn!(
+                "--topic {name}:{requested} is ignored: the topic exists with {count} partitions"
+            );
         }
         return Ok(());
     }
@@ -235,11 +239,11 @@ fn log_start(broker: &Broker) {
 /// Prints the counters for `--stats`, `--stats-json` and SIGUSR1, until the process gets SIGINT or
 /// SIGTERM.
 async fn print_stats_until_shutdown(broker: &Broker, signals: &mut Signals) {
-    let mut second = interval(Duration::from_secs(1));
-    second.set_missed_tick_behavior(MissedTickBehavior::Skip);
+    let mut stats_interval = interval(Duration::from_secs(1));
+    stats_interval.set_missed_tick_behavior(MissedTickBehavior::Skip);
     loop {
         tokio::select! {
-            _ = second.tick() => {
+            _ = stats_interval.tick() => {
                 if broker.args.stats {
                     console::print_async(broker.stats.line(broker.state_stats()));
                 }

@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 
 /// The limits on scrapes: concurrency, request size in bytes, and duration.
 const MAX_SCRAPES: usize = 16;
-const MAX_REQUEST: u64 = 16 << 10;
+const MAX_REQUEST_BYTES: u64 = 16 << 10;
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Serves `GET /metrics` forever.
@@ -32,7 +32,7 @@ pub(crate) async fn run(broker: Arc<Broker>, listener: TcpListener) {
 }
 
 async fn serve(broker: &Broker, mut stream: TcpStream) -> io::Result<()> {
-    let mut lines = BufReader::new((&mut stream).take(MAX_REQUEST)).lines();
+    let mut lines = BufReader::new((&mut stream).take(MAX_REQUEST_BYTES)).lines();
     let request = lines.next_line().await?.unwrap_or_default();
     while lines.next_line().await?.is_some_and(|header| !header.is_empty()) {}
     let (status, body) = match request.split([' ', '?']).collect::<Vec<_>>()[..] {

@@ -14,7 +14,7 @@ pub(crate) struct ProducerIds {
     ids: Mutex<producer::ProducerIds>,
     /// Allocates the blocks of a single node.
     journal: Option<Arc<Journal>>,
-    /// Notified when a member of a cluster needs the next block.
+    /// Notified when a broker in a cluster needs the next block.
     block_needed: Notify,
     clock: SystemClock,
 }

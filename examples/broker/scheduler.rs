@@ -45,10 +45,10 @@ impl Scheduler {
         );
     }
 
-    /// Runs a task repeatedly on a blocking thread, and sleeps `pause_ms` before each run.
-    async fn run_periodically(&self, pause_ms: i32, task: fn(&Self)) {
+    /// Runs a task repeatedly on a blocking thread, and sleeps `delay_ms` before each run.
+    async fn run_periodically(&self, delay_ms: i32, task: fn(&Self)) {
         loop {
-            sleep(Duration::from_millis(pause_ms.unsigned_abs().into())).await;
+            sleep(Duration::from_millis(delay_ms.unsigned_abs().into())).await;
             let scheduler = self.clone();
             // A panic ends only this run.
             let _ = spawn_blocking(move || task(&scheduler)).await;

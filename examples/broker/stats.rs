@@ -10,7 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-/// The maximum number of client programs with their own counters, since clients choose the names.
+/// The maximum number of client software versions with their own counters, since clients choose the
+/// names.
 const MAX_CLIENTS: usize = 64;
 
 /// A monotonic counter.
@@ -48,7 +49,7 @@ impl FetchCounts {
     }
 }
 
-/// The counters of one client program (software name and version), across its connections.
+/// The counters of one client software name and version, across its connections.
 #[derive(Debug, Default)]
 pub(crate) struct ClientStats {
     /// Connections that have sent the software name in `ApiVersions`.
@@ -159,8 +160,8 @@ pub(crate) struct StateStats {
 }
 
 impl Stats {
-    /// The counters of a client program. Beyond `MAX_CLIENTS`, programs share the entry with the
-    /// empty name.
+    /// The counters of a client software name and version. Beyond `MAX_CLIENTS`, new clients share
+    /// the entry with the empty name.
     pub(crate) fn client(&self, name: &str, version: &str) -> Arc<ClientStats> {
         let mut clients = lock(&self.clients);
         let mut key = (name.to_owned(), version.to_owned());

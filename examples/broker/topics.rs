@@ -112,11 +112,11 @@ impl TopicNames for Topics {
 
 impl Topics {
     /// The topics of the metadata image, in name order.
-    pub(crate) fn views(&self) -> impl Iterator<Item = TopicView<'_>> {
+    pub(crate) fn topic_views(&self) -> impl Iterator<Item = TopicView<'_>> {
         self.image.topics()
     }
 
-    /// The cluster's metadata, for the state machines of the crate.
+    /// The cluster's metadata, for the state machines of `kafka_coordination`.
     pub(crate) fn image(&self) -> &ClusterImage {
         &self.image
     }
@@ -182,11 +182,11 @@ impl Topics {
                 && pairs
                     .all(|(one, other)| one == other || is_separator(one) && is_separator(other))
         };
-        self.views().map(TopicView::name).find(collides)
+        self.topic_views().map(TopicView::name).find(collides)
     }
 
     /// Checks that a topic with this name and partition count may be created.
-    pub(crate) fn check_new(&self, name: &str, partitions: i32) -> Result<usize, ErrorCode> {
+    pub(crate) fn check_new_topic(&self, name: &str, partitions: i32) -> Result<usize, ErrorCode> {
         TopicName::validate(name).map_err(|error| error.code())?;
         if self.image.topic_by_name(name).is_some() {
             return Err(ErrorCode::TopicAlreadyExists);
@@ -198,7 +198,11 @@ impl Topics {
     }
 
     /// Checks that a topic may grow to this partition count.
-    pub(crate) fn check_growth(&self, topic: &Topic, partitions: i32) -> Result<usize, ErrorCode> {
+    pub(crate) fn check_added_partitions(
+        &self,
+        topic: &Topic,
+        partitions: i32,
+    ) -> Result<usize, ErrorCode> {
         self.check_partition_count(topic.partition_count(), partitions)
     }
 

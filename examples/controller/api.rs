@@ -10,7 +10,7 @@ use kafka_protocol::messages::{ApiKey, FetchRequest, RequestKind};
 use std::ops::RangeInclusive;
 
 /// The first version of `Fetch` that names topics by id, as replicas do.
-const FETCH_BY_ID: i16 = 13;
+const FIRST_FETCH_VERSION_WITH_TOPIC_IDS: i16 = 13;
 
 /// The APIs that are served in addition to the Raft APIs.
 const OTHER_APIS: [(ApiKey, RangeInclusive<i16>); 3] =
@@ -43,19 +43,19 @@ pub(crate) fn versions() -> impl Iterator<Item = (i16, RangeInclusive<i16>)> {
 /// Decodes a request.
 ///
 /// # Errors
-/// The request is invalid or unsupported. The caller must close the connection.
+/// Fails if the request is invalid or unsupported. The caller must close the connection.
 pub(crate) fn decode(frame: Bytes) -> Result<Decoded, WireError> {
-    let preamble = Preamble::read(&frame)?;
-    let Preamble { api_key, api_version: version, .. } = preamble;
+    let header = Preamble::read(&frame)?;
+    let Preamble { api_key, api_version: version, .. } = header;
     let is_other = OTHER_APIS
         .iter()
         .any(|(key, versions)| *key as i16 == api_key && versions.contains(&version));
     // Replicas name the topic only by its id. A fetch by topic name is a client's read of this
     // node's state machine.
-    let is_read = api_key == ApiKey::Fetch as i16 && version < FETCH_BY_ID;
+    let is_read = api_key == ApiKey::Fetch as i16 && version < FIRST_FETCH_VERSION_WITH_TOPIC_IDS;
     if is_other || is_read {
         let (_, request) = decode_request(frame)?;
-        return Ok(Decoded::Request(Body::Other(ReplyTo::new(preamble), request.into())));
+        return Ok(Decoded::Request(Body::Other(ReplyTo::new(header), request.into())));
     }
     match Received::decode(frame) {
         Ok(received) => Ok(Decoded::Request(Body::Quorum(received.into()))),
@@ -63,7 +63,7 @@ pub(crate) fn decode(frame: Bytes) -> Result<Decoded, WireError> {
             if api_key == ApiKey::ApiVersions as i16 =>
         {
             // The client retries with a supported version (KIP-35).
-            Ok(Decoded::Response(unsupported_api_versions(preamble)?))
+            Ok(Decoded::Response(unsupported_api_versions(header)?))
         }
         Err(error) => Err(error),
     }

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 pub(crate) type Failure = Box<dyn Error + Send + Sync>;
 
 /// The largest response that is accepted.
-const MAX_RESPONSE: usize = 64 << 20;
+const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
 /// The request timeout. It includes the time to commit an append.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -50,7 +50,8 @@ impl Client {
         header.encode(&mut bytes, R::header_version(version))?;
         request.encode(&mut bytes, version)?;
         timeout(TIMEOUT, frame::write(&mut self.stream, &bytes)).await??;
-        let response = timeout(TIMEOUT, frame::read(&mut self.stream, MAX_RESPONSE)).await??;
+        let response =
+            timeout(TIMEOUT, frame::read(&mut self.stream, MAX_RESPONSE_BYTES)).await??;
         let mut response = response.ok_or("the node has closed the connection")?;
         let header = ResponseHeader::decode(&mut response, R::Response::header_version(version))?;
         if header.correlation_id != self.correlation_id {

@@ -4,7 +4,7 @@
 mod incoming;
 
 use bytes::Buf;
-pub(crate) use incoming::{MAX_REQUEST, read};
+pub(crate) use incoming::{MAX_REQUEST_BYTES, read};
 use std::io;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 

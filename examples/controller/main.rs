@@ -118,21 +118,21 @@ async fn run(args: Args) -> Result<bool, Failure> {
 async fn serve(args: Args) -> Result<bool, Failure> {
     let listen = &args.listen;
     let listener = TcpListener::bind(listen).await.map_err(|error| format!("{listen}: {error}"))?;
-    let (inputs, received) = mpsc::channel(INPUT_CAPACITY);
+    let (inputs, input_receiver) = mpsc::channel(INPUT_CAPACITY);
     let connections = args.connections;
     let address = listener.local_addr()?;
     let node = Node::start(&args, address, inputs.clone())?;
     // Install the signal handlers before printing the "listening" line.
     let mut signals = Signals::new()?;
     print_line(&format!("listening on {address}"));
-    let mut running = tokio::task::spawn_blocking(move || node.run(received));
+    let mut node_task = tokio::task::spawn_blocking(move || node.run(input_receiver));
     tokio::spawn(server::run(listener, connections, inputs.clone()));
     loop {
-        let requested = tokio::select! {
-            ended = &mut running => return ended?.map(|()| true),
-            requested = signals.next() => requested,
+        let signal = tokio::select! {
+            result = &mut node_task => return result?.map(|()| true),
+            signal = signals.next() => signal,
         };
-        let input = match requested {
+        let input = match signal {
             Signal::PrintStats => Input::PrintStats,
             Signal::Shutdown => Input::ShutDown,
         };

@@ -41,7 +41,7 @@ pub(crate) async fn run(listener: TcpListener, connections: usize, node: mpsc::S
 async fn serve(mut stream: TcpStream, node: &mpsc::Sender<Input>) -> io::Result<()> {
     stream.set_nodelay(true)?;
     while let Some(request) =
-        timeout(IDLE_TIMEOUT, frame::read(&mut stream, frame::MAX_REQUEST)).await??
+        timeout(IDLE_TIMEOUT, frame::read(&mut stream, frame::MAX_REQUEST_BYTES)).await??
     {
         let response = forward(node, request).await.ok_or(io::ErrorKind::InvalidData)?;
         timeout(WRITE_TIMEOUT, frame::write(&mut stream, &response)).await??;

@@ -13,7 +13,7 @@ use kafka_protocol::messages::{DescribeQuorumRequest, DescribeQuorumResponse};
 use kafka_protocol::protocol::StrBytes;
 
 /// The version of `DescribeQuorum` that has directory ids and listeners.
-const VERSION: i16 = 2;
+const DESCRIBE_QUORUM_VERSION: i16 = 2;
 
 /// Finds the leader through these nodes, and prints its `DescribeQuorum` response. Returns whether
 /// there is a leader.
@@ -42,7 +42,7 @@ pub(crate) async fn describe(address: &Address) -> Result<DescribeQuorumResponse
         .with_topic_name(StrBytes::from_static_str(crate::node::METADATA_TOPIC).into())
         .with_partitions(vec![partition]);
     let request = DescribeQuorumRequest::default().with_topics(vec![topic]);
-    Client::connect(address).await?.call(VERSION, &request).await
+    Client::connect(address).await?.call(DESCRIBE_QUORUM_VERSION, &request).await
 }
 
 /// Returns the metadata partition of a `DescribeQuorum` response.
@@ -86,7 +86,8 @@ fn row(response: &DescribeQuorumResponse, role: &str, replica: &ReplicaState, en
     };
     let node = response.nodes.iter().find(|node| node.node_id == id);
     let listeners = node.iter().flat_map(|node| &node.listeners);
-    let at: Vec<_> = listeners.map(|it| format!("{}://{}:{}", it.name, it.host, it.port)).collect();
-    let (id, end, at) = (id.0, replica.log_end_offset, at.join(","));
-    format!("{id:>6}  {role:<8}  {directory:<22}  {end:>9} {lag:>9}  {caught_up:<12}  {at}")
+    let endpoints: Vec<_> =
+        listeners.map(|it| format!("{}://{}:{}", it.name, it.host, it.port)).collect();
+    let (id, end, endpoints) = (id.0, replica.log_end_offset, endpoints.join(","));
+    format!("{id:>6}  {role:<8}  {directory:<22}  {end:>9} {lag:>9}  {caught_up:<12}  {endpoints}")
 }

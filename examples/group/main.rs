@@ -66,8 +66,8 @@ impl Host {
                 GroupOutput::Respond { request, response } => {
                     self.responses.push((request.0, response));
                 }
-                // This host enables nothing that has other outputs. It rejects regex subscriptions
-                // instead of resolving them: see `TopicExpression::compiles`.
+                // The other outputs belong to features that this host does not enable. It rejects
+                // regex subscriptions instead of resolving them: see `TopicExpression::compiles`.
                 _ => {}
             }
         }
@@ -128,7 +128,11 @@ fn main() {
         }
         for _ in 0..20 {
             host.now += 3_000;
-            while host.groups.next_deadline().is_some_and(|due| due.as_millis() <= host.now) {
+            while host
+                .groups
+                .next_deadline()
+                .is_some_and(|deadline| deadline.as_millis() <= host.now)
+            {
                 host.call(GroupCoordinator::handle_timeout);
             }
             for consumer in consumers.iter_mut().filter(|it| !it.is_awaiting_join) {

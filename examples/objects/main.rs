@@ -2,8 +2,8 @@
 //! and an async lock per partition.
 //!
 //! The lines between `// [` and `// ]` add fetch sessions and idempotent producers. The rest does
-//! not use the crate. A producer's entry is stored in the object of its batch, so that both are
-//! written atomically.
+//! not use the crate. A producer's state entry is stored in the same object as its batch, so that
+//! both are written atomically.
 //!
 //! `cargo run --example objects -- DIRECTORY PORT [PORT THAT CLIENTS ARE SENT TO]`
 

@@ -1,5 +1,6 @@
 //! Arbitrary operations on fetch session caches: a cache matches its reference model, and a cache
-//! with change tracking gives the same responses as a cache that visits all partitions.
+//! that reads only changed partitions gives the same responses as a cache that reads all
+//! partitions.
 #![no_main]
 #![allow(dead_code, reason = "the modules of the model tests have more than is used here")]
 
@@ -11,18 +12,19 @@ use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 mod model;
 
 /// The number of input bytes per operation.
-const CHUNK: usize = 4;
+const BYTES_PER_OPERATION: usize = 4;
 
-// The first byte selects the comparison, the next two the cache's setup, and each further chunk one
+// The first byte selects the comparison, the next two the cache config, and each further chunk one
 // operation. So mutations that cut, copy or splice bytes do the same to the operations.
 fuzz_target!(|input: &[u8]| {
     let [comparison, a, b, rest @ ..] = input else { return };
-    let chunks = rest.chunks(CHUNK);
+    let chunks = rest.chunks(BYTES_PER_OPERATION);
     let result = if comparison % 3 == 0 {
-        let setup = generate(&model::operation::setup(), &[*a, *b]);
+        let cache_params = generate(&model::operation::cache_params(), &[*a, *b]);
         let strategy = model::operation::timed_operation();
         let operations: Vec<_> = chunks.map(|chunk| generate(&strategy, chunk)).collect();
-        model::differential::run_and_compare(&setup, &operations).map_err(|error| error.to_string())
+        model::differential::run_and_compare(&cache_params, &operations)
+            .map_err(|error| error.to_string())
     } else {
         let topics = if comparison % 3 == 1 {
             model::tracking::FEW_TOPICS

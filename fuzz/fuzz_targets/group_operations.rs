@@ -23,36 +23,36 @@ use std::collections::BTreeSet;
 
 const TOPICS: [&str; 2] = ["x", "y"];
 /// A subscription to the topic "x", and malformed bytes.
-const METADATA: [&[u8]; 2] = [b"\0\0\0\0\0\x01\0\x01x\xff\xff\xff\xff", b"what?"];
+const MEMBER_METADATA: [&[u8]; 2] = [b"\0\0\0\0\0\x01\0\x01x\xff\xff\xff\xff", b"what?"];
 
 impl Input<'_> {
     fn choose<T: Copy>(&mut self, choices: &[T]) -> T {
         choices[usize::from(self.byte()) % choices.len()]
     }
 
-    fn number(&mut self) -> i64 {
-        self.small_or_near(i64::from(i32::MAX))
+    fn integer(&mut self) -> i64 {
+        self.small_or_near_limit(i64::from(i32::MAX))
     }
 }
 
 /// The coordinator and its simulated host (the embedding broker).
-struct World {
+struct Host {
     groups: GroupCoordinator,
     image: ClusterImage,
     random: SeededRandom,
     now: i64,
     /// The member ids that requests choose from.
     member_ids: Vec<String>,
-    waiting: BTreeSet<u64>,
-    requests: u64,
+    pending_requests: BTreeSet<u64>,
+    last_request_id: u64,
     /// The write in flight.
-    in_flight: Option<GroupWrite>,
+    in_flight_write: Option<GroupWrite>,
     log: Vec<(Vec<u8>, Option<Vec<u8>>)>,
     /// Groups whose regexes are being resolved.
     pending_regexes: Vec<Box<str>>,
 }
 
-impl World {
+impl Host {
     fn call(&mut self, time: i64, call: impl FnOnce(&mut GroupCoordinator, &mut GroupEnv<'_>)) {
         let mut env = GroupEnv {
             now: Monotonic::from_millis(self.now),
@@ -64,11 +64,14 @@ impl World {
         while let Some(output) = self.groups.poll() {
             match output {
                 GroupOutput::Append(write) => {
-                    assert!(self.in_flight.replace(write).is_none(), "two writes are in flight");
+                    assert!(
+                        self.in_flight_write.replace(write).is_none(),
+                        "two writes are in flight"
+                    );
                 }
                 GroupOutput::Respond { request, response } => {
                     assert!(
-                        self.waiting.remove(&request.0),
+                        self.pending_requests.remove(&request.0),
                         "a second response, or one without a request"
                     );
                     if let GroupResponse::JoinGroup(response) = response {
@@ -86,15 +89,15 @@ impl World {
         time: i64,
         send: impl FnOnce(&mut GroupCoordinator, RequestId, &mut GroupEnv<'_>),
     ) {
-        self.requests += 1;
-        let request = RequestId(self.requests);
-        self.waiting.insert(self.requests);
+        self.last_request_id += 1;
+        let request = RequestId(self.last_request_id);
+        self.pending_requests.insert(self.last_request_id);
         self.call(time, |groups, env| send(groups, request, env));
     }
 
     /// Completes the write in flight.
-    fn write(&mut self, error: Option<ErrorCode>, is_replicated: bool) {
-        let Some(write) = self.in_flight.take() else { return };
+    fn complete_write(&mut self, error: Option<ErrorCode>, is_replicated: bool) {
+        let Some(write) = self.in_flight_write.take() else { return };
         let first = i64::try_from(self.log.len()).expect("a short log");
         if error.is_none() {
             let records = write.records();
@@ -113,9 +116,9 @@ impl World {
 /// Sends a `StreamsGroupHeartbeat` that is usually valid.
 #[allow(clippy::cast_possible_truncation, reason = "any value is a valid test input")]
 fn streams_heartbeat(
-    world: &mut World,
+    host: &mut Host,
     input: &mut Input<'_>,
-    sender: StreamsHeartbeat<'_>,
+    base_request: StreamsHeartbeat<'_>,
     time: i64,
 ) {
     let changelog =
@@ -128,28 +131,43 @@ fn streams_heartbeat(
     };
     let topology =
         StreamsTopology { epoch: input.choose(&[1, 1, 1, 0]), subtopologies: vec![subtopology] };
-    let current = world.groups.inspect().streams_groups().find_map(|(id, group)| {
+    let member = host.groups.inspect().streams_groups().find_map(|(id, group)| {
         let members = group.description.members;
-        members.into_iter().find(|it| (id, &*it.member_id) == (sender.group_id, sender.member_id))
+        members
+            .into_iter()
+            .find(|it| (id, &*it.member_id) == (base_request.group_id, base_request.member_id))
     });
-    let (current, any) = (current.map_or(0, |member| member.epoch), input.number() as i32);
-    let member_epoch =
-        input.choose(&[0, 0, current, current, current, current.saturating_sub(1), -1, -2, any]);
-    let lists: [&[(&str, &[i32])]; 4] = [&[], &[("0", &[0])], &[("0", &[1, 0])], &[("0", &[any])]];
+    let (current_epoch, arbitrary) =
+        (member.map_or(0, |member| member.epoch), input.integer() as i32);
+    let member_epoch = input.choose(&[
+        0,
+        0,
+        current_epoch,
+        current_epoch,
+        current_epoch,
+        current_epoch.saturating_sub(1),
+        -1,
+        -2,
+        arbitrary,
+    ]);
+    let task_lists: [&[(&str, &[i32])]; 4] =
+        [&[], &[("0", &[0])], &[("0", &[1, 0])], &[("0", &[arbitrary])]];
     let reports_tasks = member_epoch == 0 || input.choose(&[false, true]);
-    let mut list =
-        || reports_tasks.then(|| if member_epoch == 0 { lists[0] } else { input.choose(&lists) });
+    let mut list = || {
+        reports_tasks
+            .then(|| if member_epoch == 0 { task_lists[0] } else { input.choose(&task_lists) })
+    };
     let (active_tasks, standby_tasks, warmup_tasks) =
-        (list(), list(), reports_tasks.then_some(lists[0]));
+        (list(), list(), reports_tasks.then_some(task_lists[0]));
     let offsets = [TaskOffset {
         subtopology: "0",
-        partition: input.choose(&[0, any]),
-        offset: input.number(),
+        partition: input.choose(&[0, arbitrary]),
+        offset: input.integer(),
     }];
     let heartbeat = StreamsHeartbeat {
         member_epoch,
-        endpoint_epoch: input.number() as i32,
-        rebalance_timeout_ms: input.number() as i32,
+        endpoint_epoch: input.integer() as i32,
+        rebalance_timeout_ms: input.integer() as i32,
         topology: (member_epoch == 0).then_some(&topology),
         active_tasks,
         standby_tasks,
@@ -158,9 +176,9 @@ fn streams_heartbeat(
         user_endpoint: input.choose(&[None, None, Some(("host", 80))]),
         task_offsets: input.choose(&[None, Some(&offsets[..])]),
         shutdown_application: input.byte() == 1,
-        ..sender
+        ..base_request
     };
-    world.send(time, |groups, request, env| groups.streams_heartbeat(request, &heartbeat, env));
+    host.send(time, |groups, request, env| groups.streams_heartbeat(request, &heartbeat, env));
 }
 
 #[allow(clippy::cast_possible_truncation, reason = "any value is a valid test input")]
@@ -175,22 +193,22 @@ fn run(mut input: Input<'_>) {
         .with_streams_groups(streams)
         .with_group_max_size(3)
         .with_session_timeouts_ms(0, i32::MAX)
-        .with_initial_rebalance_delay_ms(input.number() as i32);
+        .with_initial_rebalance_delay_ms(input.integer() as i32);
     let (mut image, mut delta) = (ClusterImage::new(), ImageDelta::new(1));
     for (number, topic) in (1..).zip(TOPICS) {
         let id = TopicId::from_u128(number);
         delta.create_topic(id, topic).add_partition(id, 0, &[1]).add_partition(id, 1, &[1]);
     }
     let changes = image.apply(&delta).expect("new topics");
-    let mut world = World {
+    let mut host = Host {
         groups: GroupCoordinator::new(config.clone()),
         image,
         random: SeededRandom::new(1),
         now: 0,
         member_ids: vec![String::new(), "one".into(), "two".into()],
-        waiting: BTreeSet::new(),
-        requests: 0,
-        in_flight: None,
+        pending_requests: BTreeSet::new(),
+        last_request_id: 0,
+        in_flight_write: None,
         log: Vec::new(),
         pending_regexes: Vec::new(),
     };
@@ -199,20 +217,20 @@ fn run(mut input: Input<'_>) {
         let (value, rest) = input.0.split_at(length);
         input.0 = rest;
         let key = [0, input.byte() % 24, 0, 1, b'a', 0, 1, b'm'];
-        let _ = world.groups.replay(&key, (length != 3).then_some(value));
+        let _ = host.groups.replay(&key, (length != 3).then_some(value));
     }
-    world.call(0, GroupCoordinator::loaded);
-    world.call(0, |groups, env| groups.image_changed(&changes, env));
+    host.call(0, GroupCoordinator::loaded);
+    host.call(0, |groups, env| groups.image_changed(&changes, env));
     while !input.0.is_empty() {
         let operation = input.byte();
-        world.now = world.now.saturating_add(input.number());
-        let time = if operation & 128 == 0 { world.now } else { input.number() };
+        host.now = host.now.saturating_add(input.integer());
+        let time = if operation & 128 == 0 { host.now } else { input.integer() };
         let group_id = input.choose(&["a", "b", ""]);
-        let member = world.member_ids[usize::from(input.byte()) % world.member_ids.len()].clone();
+        let member = host.member_ids[usize::from(input.byte()) % host.member_ids.len()].clone();
         let instance_id = input.choose(&[None, None, Some("i")]);
         match operation % 24 {
             0..=2 => {
-                let metadata = METADATA.map(Bytes::from_static);
+                let metadata = MEMBER_METADATA.map(Bytes::from_static);
                 let protocols = [("p", &metadata[0]), ("q", &metadata[1])]
                     .map(|(name, metadata)| GroupProtocol { name, metadata });
                 let join = JoinGroup {
@@ -222,40 +240,40 @@ fn run(mut input: Input<'_>) {
                     instance_id,
                     client_id: "c",
                     client_host: "/",
-                    session_timeout_ms: input.number() as i32,
-                    rebalance_timeout_ms: input.number() as i32,
+                    session_timeout_ms: input.integer() as i32,
+                    rebalance_timeout_ms: input.integer() as i32,
                     protocol_type: input.choose(&["consumer", "consumer", "connect", ""]),
                     protocols: &protocols[..usize::from(input.byte() % 3)],
                 };
-                world.send(time, |groups, request, env| groups.join(request, &join, env));
+                host.send(time, |groups, request, env| groups.join(request, &join, env));
             }
             3 | 4 => {
-                let assignment = Bytes::from_static(input.choose(&METADATA));
+                let assignment = Bytes::from_static(input.choose(&MEMBER_METADATA));
                 let member_assignment =
                     MemberAssignment { member_id: &member, assignment: &assignment };
                 let sync = SyncGroup {
                     group_id,
                     member_id: &member,
                     instance_id,
-                    generation: input.number() as i32,
+                    generation: input.integer() as i32,
                     protocol_type: input.choose(&[None, Some("consumer")]),
                     protocol: input.choose(&[None, Some("p")]),
                     assignments: &[member_assignment],
                 };
-                world.send(time, |groups, request, env| groups.sync(request, &sync, env));
+                host.send(time, |groups, request, env| groups.sync(request, &sync, env));
             }
             5 => {
-                let generation = input.number() as i32;
+                let generation = input.integer() as i32;
                 let heartbeat = Heartbeat { group_id, member_id: &member, instance_id, generation };
-                world.send(time, |groups, request, env| groups.heartbeat(request, &heartbeat, env));
+                host.send(time, |groups, request, env| groups.heartbeat(request, &heartbeat, env));
             }
             6 => {
                 let members = [LeavingMember { member_id: &member, instance_id }];
                 let leave = LeaveGroup { group_id, members: &members };
-                world.send(time, |groups, request, env| groups.leave(request, &leave, env));
+                host.send(time, |groups, request, env| groups.leave(request, &leave, env));
             }
             7..=10 => {
-                let partition_indexes = [input.number() as i32, input.number() as i32];
+                let partition_indexes = [input.integer() as i32, input.integer() as i32];
                 let owned =
                     [(TopicId::from_u128(u128::from(input.byte() % 4)), &partition_indexes[..])];
                 let text = input.choose(&["x.*", ""]);
@@ -263,10 +281,10 @@ fn run(mut input: Input<'_>) {
                 let heartbeat = ConsumerHeartbeat {
                     group_id,
                     member_id: &member,
-                    member_epoch: input.number() as i32,
+                    member_epoch: input.integer() as i32,
                     instance_id,
                     rack_id: None,
-                    rebalance_timeout_ms: input.number() as i32,
+                    rebalance_timeout_ms: input.integer() as i32,
                     topics: input.choose(&[None, Some(&TOPICS[..]), Some(&TOPICS[..1]), Some(&[])]),
                     expression: (operation & 64 == 0).then_some(expression),
                     assignor: input.choose(&[None, Some("range"), Some("none")]),
@@ -275,64 +293,68 @@ fn run(mut input: Input<'_>) {
                     client_host: "/",
                     version: i16::from(input.byte() % 2),
                 };
-                world.send(time, |groups, request, env| {
+                host.send(time, |groups, request, env| {
                     groups.consumer_heartbeat(request, &heartbeat, env);
                 });
             }
-            11 => world.send(time, |groups, request, env| {
+            11 => host.send(time, |groups, request, env| {
                 groups.delete_groups(request, &[group_id, "a"], env);
             }),
             12 => {
-                let code = ErrorCode::from_code(input.number() as i16);
+                let code = ErrorCode::from_code(input.integer() as i16);
                 let error = code.filter(|code| input.byte() % 4 == 0 && !code.is_none());
-                world.write(error, input.byte() % 4 != 0);
+                host.complete_write(error, input.byte() % 4 != 0);
             }
-            13 => world.call(time, GroupCoordinator::handle_timeout),
+            13 => host.call(time, GroupCoordinator::handle_timeout),
             14 => {
-                if let Some(group) = world.pending_regexes.pop() {
-                    let found = [("x.*", &TOPICS[..1])];
+                if let Some(group) = host.pending_regexes.pop() {
+                    let matching_topics = [("x.*", &TOPICS[..1])];
                     let resolved = ResolvedExpressions {
-                        image_offset: world.image.offset(),
+                        image_offset: host.image.offset(),
                         started: Timestamp::from_millis(time),
-                        topics: &found,
+                        topics: &matching_topics,
                     };
                     let resolved = (input.byte() % 4 != 0).then_some(&resolved);
-                    world.call(time, |groups, env| groups.resolved(&group, resolved, env));
+                    host.call(time, |groups, env| groups.resolved(&group, resolved, env));
                 }
             }
             15..=21 => {
-                let sender = StreamsHeartbeat {
+                let base_request = StreamsHeartbeat {
                     group_id,
                     member_id: &member,
                     instance_id,
                     ..Default::default()
                 };
-                streams_heartbeat(&mut world, &mut input, sender, time);
+                streams_heartbeat(&mut host, &mut input, base_request, time);
             }
             22 => {
                 let epochs = DescriptionEpochs {
                     stored: input.choose(&[-2, -1, 0]),
-                    failed: input.number() as i32,
+                    failed: input.integer() as i32,
                 };
-                world.call(time, |groups, env| {
+                host.call(time, |groups, env| {
                     groups.write_description_epochs(0, &[(group_id, epochs)], env)
                 });
             }
             _ => {
-                let _ = world.groups.describe_streams_group(group_id);
-                let _ = world.groups.list(&GroupFilter::default()).map(Iterator::count);
-                let _ = world.groups.describe(group_id);
-                let _ = world.groups.describe_consumer_group(group_id, &world.image);
+                let _ = host.groups.describe_streams_group(group_id);
+                let _ = host.groups.list(&GroupFilter::default()).map(Iterator::count);
+                let _ = host.groups.describe(group_id);
+                let _ = host.groups.describe_consumer_group(group_id, &host.image);
             }
         }
     }
-    let mut next = GroupCoordinator::new(config);
-    for (key, value) in &world.log {
-        next.replay(key, value.as_deref()).expect("a decodable record");
+    let mut next_coordinator = GroupCoordinator::new(config);
+    for (key, value) in &host.log {
+        next_coordinator.replay(key, value.as_deref()).expect("a decodable record");
     }
-    world.in_flight = None;
-    world.call(world.now, GroupCoordinator::close);
-    assert!(world.waiting.is_empty(), "requests without a response: {:?}", world.waiting);
+    host.in_flight_write = None;
+    host.call(host.now, GroupCoordinator::close);
+    assert!(
+        host.pending_requests.is_empty(),
+        "requests without a response: {:?}",
+        host.pending_requests
+    );
 }
 
 fuzz_target!(|data: &[u8]| run(Input(data)));

@@ -12,25 +12,26 @@ use libfuzzer_sys::fuzz_target;
 
 /// The bound on allocated bytes per input byte. A config entry takes three bytes and becomes two
 /// strings in a list that grows by doubling.
-const AMPLIFICATION: u64 = 64;
+const MAX_ALLOCATED_PER_BYTE: u64 = 64;
 
 /// The same bound for streams records. The worst cases are a subtopology of eight bytes and an
 /// empty string, in lists with an initial capacity of four.
-const STREAMS_AMPLIFICATION: u64 = 128;
+const STREAMS_MAX_ALLOCATED_PER_BYTE: u64 = 128;
 
 /// Round-trips a streams group record, and configures its topology if it has one.
 fn streams_record(key: &[u8], value: &[u8]) {
     let mut record = None;
     let memory =
         allocation_counter::measure(|| record = StreamsGroupRecord::decode(key, Some(value)).ok());
-    assert!(memory.bytes_max <= 1024 + STREAMS_AMPLIFICATION * value.len() as u64);
+    assert!(memory.bytes_max <= 1024 + STREAMS_MAX_ALLOCATED_PER_BYTE * value.len() as u64);
     let Some(record) = record else { return };
     let (mut key, mut value) = (Vec::new(), Vec::new());
     record.encode_key(&mut key).unwrap();
     assert!(record.encode_value(&mut value));
     assert_eq!(StreamsGroupRecord::decode(&key, Some(&value)).as_ref(), Ok(&record));
     if let StreamsRecordValue::Topology(Some(topology)) = &record.value {
-        // The length of a topic's name decides whether it exists, and its partition count.
+        // The length of a topic's name determines whether the topic exists, and its partition
+        // count.
         let partitions = |topic: &str| [Some(1), Some(3), None][topic.len() % 3];
         if let Ok(configured) = configure(topology, partitions) {
             assert!(
@@ -42,22 +43,22 @@ fn streams_record(key: &[u8], value: &[u8]) {
 }
 
 fuzz_target!(|bytes: &[u8]| {
-    let mut written = Vec::new();
+    let mut reencoded = Vec::new();
     if let Ok(key) = GroupRecordKey::decode(bytes) {
-        key.encode(&mut written).unwrap();
-        assert_eq!(written, bytes);
+        key.encode(&mut reencoded).unwrap();
+        assert_eq!(reencoded, bytes);
     }
     if let Ok(value) = ConsumerGroupMetadataValue::decode(bytes) {
-        written.clear();
-        value.encode(&mut written);
-        assert_eq!(ConsumerGroupMetadataValue::decode(&written), Ok(value));
-        assert!(written.len() <= bytes.len());
+        reencoded.clear();
+        value.encode(&mut reencoded);
+        assert_eq!(ConsumerGroupMetadataValue::decode(&reencoded), Ok(value));
+        assert!(reencoded.len() <= bytes.len());
     }
     if let Ok(value) = ShareGroupMetadataValue::decode(bytes) {
-        written.clear();
-        value.encode(&mut written);
-        assert_eq!(ShareGroupMetadataValue::decode(&written), Ok(value));
-        assert!(written.len() <= bytes.len());
+        reencoded.clear();
+        value.encode(&mut reencoded);
+        assert_eq!(ShareGroupMetadataValue::decode(&reencoded), Ok(value));
+        assert!(reencoded.len() <= bytes.len());
     }
     // The first byte is the length of the key.
     if let Some((&length, rest)) = bytes.split_first() {
@@ -71,7 +72,7 @@ fuzz_target!(|bytes: &[u8]| {
         if let Some(record) = record {
             let (mut key, mut value) = (Vec::new(), Vec::new());
             record.encode_key(&mut key).unwrap();
-            // Metadata of version 4 may be too long for version 1.
+            // Offset metadata from a version 4 `OffsetCommitValue` may be too long for version 1.
             if let Ok(true) = record.encode_value(&mut value) {
                 let decoded = GroupRecord::decode(&key, Some(&value)).unwrap();
                 assert_eq!(format!("{decoded:?}"), format!("{record:?}"));
@@ -80,23 +81,23 @@ fuzz_target!(|bytes: &[u8]| {
     }
     if let Ok(subscription) = Subscription::decode(bytes) {
         assert_eq!(subscribed_topics(bytes).unwrap(), subscription.topics);
-        written.clear();
-        subscription.encode(&mut written).unwrap();
-        assert_eq!(Subscription::decode(&written), Ok(subscription));
+        reencoded.clear();
+        subscription.encode(&mut reencoded).unwrap();
+        assert_eq!(Subscription::decode(&reencoded), Ok(subscription));
     }
     if let Ok(assignment) = Assignment::decode(bytes) {
-        written.clear();
-        assignment.encode(&mut written).unwrap();
-        assert_eq!(Assignment::decode(&written), Ok(assignment));
+        reencoded.clear();
+        assignment.encode(&mut reencoded).unwrap();
+        assert_eq!(Assignment::decode(&reencoded), Ok(assignment));
     }
     let mut streams = None;
     let memory =
         allocation_counter::measure(|| streams = StreamsGroupMetadataValue::decode(bytes).ok());
-    assert!(memory.bytes_max <= 256 + AMPLIFICATION * bytes.len() as u64);
+    assert!(memory.bytes_max <= 256 + MAX_ALLOCATED_PER_BYTE * bytes.len() as u64);
     if let Some(value) = streams {
-        written.clear();
-        value.encode(&mut written);
-        assert!(written.len() <= bytes.len());
-        assert_eq!(StreamsGroupMetadataValue::decode(&written), Ok(value));
+        reencoded.clear();
+        value.encode(&mut reencoded);
+        assert!(reencoded.len() <= bytes.len());
+        assert_eq!(StreamsGroupMetadataValue::decode(&reencoded), Ok(value));
     }
 });

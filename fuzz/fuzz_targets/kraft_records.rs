@@ -1,6 +1,6 @@
 //! Arbitrary bytes as control records, batches and snapshots: decoding does not panic and takes
-//! bounded memory, a decoded voter set survives a round trip, and a control log that gets the
-//! records stays consistent.
+//! bounded memory, a decoded control record survives a round trip, and a `ControlLog` that rejects
+//! a batch or snapshot is unchanged.
 #![no_main]
 
 use kafka_coordination::kraft::log::{
@@ -10,19 +10,19 @@ use kafka_coordination::kraft::log::{
 use kafka_coordination::kraft::voters::VoterSet;
 use libfuzzer_sys::fuzz_target;
 
-/// The bound on allocated bytes per input byte, in addition to the fixed `SLACK`.
-const AMPLIFICATION: u64 = 64;
-const SLACK: u64 = 4_096;
+/// The bound on allocated bytes per input byte, in addition to the fixed `FIXED_ALLOWANCE`.
+const MAX_ALLOCATED_PER_BYTE: u64 = 64;
+const FIXED_ALLOWANCE: u64 = 4_096;
 
 fuzz_target!(|input: &[u8]| {
     let memory = allocation_counter::measure(|| check(input));
-    let bound = AMPLIFICATION * input.len() as u64 + SLACK;
+    let bound = MAX_ALLOCATED_PER_BYTE * input.len() as u64 + FIXED_ALLOWANCE;
     assert!(memory.bytes_max <= bound, "{} of {bound}", memory.bytes_max);
 });
 
 fn check(input: &[u8]) {
-    values(input);
-    batches(input);
+    check_record_values(input);
+    check_batches(input);
     // Fix up the length, magic and checksum, so that decoding reaches the records.
     if let Some(mut batch) = input.get(..61).map(|_| input.to_vec()) {
         let length = u32::try_from(batch.len() - 12).unwrap();
@@ -30,11 +30,11 @@ fn check(input: &[u8]) {
         batch[16] = 2;
         let checksum = crc32c::crc32c(&batch[21..]);
         batch[17..21].copy_from_slice(&checksum.to_be_bytes());
-        batches(&batch);
+        check_batches(&batch);
     }
 }
 
-fn values(input: &[u8]) {
+fn check_record_values(input: &[u8]) {
     for type_id in 2..=6 {
         let key = ControlRecordType::from_id(type_id).unwrap().key();
         if let Ok(message) = ControlMessage::decode(&key, input)
@@ -56,7 +56,7 @@ fn values(input: &[u8]) {
     }
 }
 
-fn batches(input: &[u8]) {
+fn check_batches(input: &[u8]) {
     let mut log = ControlLog::new(VoterSet::empty());
     for batch in MetadataBatches::new(input) {
         let Ok(batch) = batch else { break };

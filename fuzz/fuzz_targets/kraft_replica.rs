@@ -1,5 +1,5 @@
-//! Arbitrary inputs to one replica of a quorum: any responses from peers, a host (the embedding
-//! broker) that is slow to complete I/O, a clock that goes back, crashes. Nothing panics, messages
+//! Arbitrary inputs to one `KRaft` replica: any responses from peers, a host (the embedding broker)
+//! that is slow to complete I/O, a clock that runs backwards, crashes. Nothing panics, messages
 //! depend only on durable state, and no vote or commit is undone.
 #![no_main]
 

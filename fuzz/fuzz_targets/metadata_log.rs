@@ -10,9 +10,9 @@ use kafka_coordination::metadata::{Fault, LoadError, MetadataLoader};
 use libfuzzer_sys::fuzz_target;
 use metadata_log::{batch, snapshot};
 
-/// The bound on allocated bytes per input byte, in addition to the fixed `SLACK`.
-const AMPLIFICATION: u64 = 64;
-const SLACK: u64 = 16_384;
+/// The bound on allocated bytes per input byte, in addition to the fixed `FIXED_ALLOWANCE`.
+const MAX_ALLOCATED_PER_BYTE: u64 = 64;
+const FIXED_ALLOWANCE: u64 = 16_384;
 
 fuzz_target!(|input: &[u8]| {
     record(input);
@@ -44,7 +44,10 @@ fn record(value: &[u8]) {
 fn load(bytes: &[u8], load: fn(&mut MetadataLoader, &[u8]) -> Result<Vec<Fault>, LoadError>) {
     let (mut loader, mut is_loaded) = (MetadataLoader::new(), false);
     let memory = allocation_counter::measure(|| is_loaded = load(&mut loader, bytes).is_ok());
-    assert!(memory.bytes_max <= AMPLIFICATION * bytes.len() as u64 + SLACK, "{memory:?}");
+    assert!(
+        memory.bytes_max <= MAX_ALLOCATED_PER_BYTE * bytes.len() as u64 + FIXED_ALLOWANCE,
+        "{memory:?}"
+    );
     let Some(update) = loader.publish() else { return };
     assert!(is_loaded, "an error has changed the image");
     let _ = (update.topics(), update.local(0), update.access_records().count());

@@ -17,8 +17,8 @@ use libfuzzer_sys::fuzz_target;
 use std::collections::BTreeSet;
 
 impl Input<'_> {
-    fn number(&mut self) -> i64 {
-        self.small_or_near(i64::MAX)
+    fn integer(&mut self) -> i64 {
+        self.small_or_near_limit(i64::MAX)
     }
 
     fn group(&mut self) -> &'static str {
@@ -44,7 +44,7 @@ fn replay(offsets: &mut Offsets, write: &GroupWrite) {
 #[allow(clippy::cast_possible_truncation, reason = "any value is a valid test input")]
 fn run(mut input: Input<'_>) {
     let config = OffsetsConfig::default()
-        .with_retention_ms(input.number())
+        .with_retention_ms(input.integer())
         .with_metadata_max(2)
         .with_batch_max_bytes(usize::from(input.byte()) * 8);
     let mut offsets = Offsets::new(config.clone());
@@ -55,24 +55,24 @@ fn run(mut input: Input<'_>) {
         input.0 = rest;
         let key = [0, input.byte() % 4, 0, 1, b'a', 0, 1, input.byte(), 0, 0, 0, input.byte()];
         if let Ok(record) = GroupRecord::decode(&key, (length != 3).then_some(value)) {
-            let producer_id = Some(input.number()).filter(|&id| id >= 0);
+            let producer_id = Some(input.integer()).filter(|&id| id >= 0);
             offsets.replay(&record, producer_id);
             replayed.replay(&record, producer_id);
         }
     }
     offsets.loaded();
-    let (mut requests, mut waiting) = (0, BTreeSet::new());
-    let mut in_flight: Option<GroupWrite> = None;
+    let (mut last_request_id, mut pending_requests) = (0, BTreeSet::new());
+    let mut in_flight_write: Option<GroupWrite> = None;
     while !input.0.is_empty() {
         let operation = input.byte();
         let (now, time) =
-            (Monotonic::from_millis(input.number()), Timestamp::from_millis(input.number()));
-        let consumes = |topic: &str| topic == "x";
+            (Monotonic::from_millis(input.integer()), Timestamp::from_millis(input.integer()));
+        let is_subscribed = |topic: &str| topic == "x";
         let view = match operation >> 5 {
             0 => Some(GroupView::Share),
             1 => Some(GroupView::Consumer(ConsumerView {
                 empty_since: (input.byte() % 2 == 0).then_some(time),
-                topics: Topics::Known(&consumes),
+                topics: Topics::Known(&is_subscribed),
                 member: None,
             })),
             2 => Some(GroupView::Classic(ClassicView {
@@ -88,25 +88,25 @@ fn run(mut input: Input<'_>) {
             _ => None,
         };
         let (group, view) = (input.group(), view.as_ref());
-        requests += 1;
-        let request = RequestId(requests);
-        let producer = Producer { id: input.number(), epoch: 0 };
+        last_request_id += 1;
+        let request = RequestId(last_request_id);
+        let producer = Producer { id: input.integer(), epoch: 0 };
         match operation % 10 {
             kind @ 0..=3 => {
-                waiting.insert(requests);
+                pending_requests.insert(last_request_id);
                 let partition_offset = |input: &mut Input<'_>| OffsetToCommit {
                     topic: ["x", "y", ""][usize::from(input.byte() % 3)],
                     topic_id: TopicId::from_u128(u128::from(input.byte() % 3)),
-                    partition: input.number() as i32,
-                    offset: input.number(),
-                    leader_epoch: Some(input.number() as i32),
+                    partition: input.integer() as i32,
+                    offset: input.integer(),
+                    leader_epoch: Some(input.integer() as i32),
                     metadata: ["", "é", "long"][usize::from(input.byte() % 3)],
                 };
                 let partition_offsets: Vec<_> =
                     (0..input.byte() % 5).map(|_| partition_offset(&mut input)).collect();
-                let (version, epoch) = (i16::from(input.byte() % 12), input.number() as i32);
+                let (version, epoch) = (i16::from(input.byte() % 12), input.integer() as i32);
                 let caller = Caller { version, member_id: "", instance_id: None, epoch };
-                let retention_ms = Some(input.number());
+                let retention_ms = Some(input.integer());
                 let commit = CommitOffsets {
                     group_id: group,
                     caller,
@@ -120,13 +120,13 @@ fn run(mut input: Input<'_>) {
                 }
             }
             4 => {
-                waiting.insert(requests);
+                pending_requests.insert(last_request_id);
                 let is_committed = input.byte() % 2 == 0;
                 let end = TransactionEnd { producer, is_committed, coordinator_epoch: 0 };
                 offsets.end_transaction(request, &end, now, time);
             }
             5 => {
-                waiting.insert(requests);
+                pending_requests.insert(last_request_id);
                 let require_stable = input.byte() % 2 == 0;
                 let (group_id, member_id, partitions) = (group, None, None);
                 let fetch =
@@ -134,20 +134,21 @@ fn run(mut input: Input<'_>) {
                 offsets.fetch(request, &fetch, view, now, time);
             }
             6 => {
-                waiting.insert(requests);
+                pending_requests.insert(last_request_id);
                 let partition_offsets =
-                    [("x", input.number() as i32), ("y", input.number() as i32)];
+                    [("x", input.integer() as i32), ("y", input.integer() as i32)];
                 offsets.delete(request, group, &partition_offsets, view, now, time);
             }
             7 => {
-                let due: Vec<String> = offsets.due_groups(time).map(|id| id.to_string()).collect();
-                for group in due {
+                let due_groups: Vec<String> =
+                    offsets.due_groups(time).map(|id| id.to_string()).collect();
+                for group in due_groups {
                     offsets.expire(&group, view.map(|view| (view, &[][..])), now, time);
                 }
             }
             8 => offsets.handle_timeout(now),
             _ => {
-                if let Some(write) = in_flight.take() {
+                if let Some(write) = in_flight_write.take() {
                     if input.byte() % 3 == 0 {
                         offsets.appended(write.id(), Err(ErrorCode::NotEnoughReplicas));
                     } else {
@@ -158,35 +159,39 @@ fn run(mut input: Input<'_>) {
                 }
             }
         }
-        execute_effects(&mut offsets, &mut in_flight, &mut waiting);
+        execute_effects(&mut offsets, &mut in_flight_write, &mut pending_requests);
     }
-    while let Some(write) = in_flight.take() {
+    while let Some(write) = in_flight_write.take() {
         replay(&mut replayed, &write);
         offsets.appended(write.id(), Ok(0));
         offsets.committed(i64::MAX);
-        execute_effects(&mut offsets, &mut in_flight, &mut waiting);
+        execute_effects(&mut offsets, &mut in_flight_write, &mut pending_requests);
     }
-    assert!(waiting.is_empty(), "requests without a response: {waiting:?}");
-    let visible = |offsets: &Offsets| {
+    assert!(pending_requests.is_empty(), "requests without a response: {pending_requests:?}");
+    let committed_offsets = |offsets: &Offsets| {
         let offsets = offsets.inspect().committed;
-        let visible = offsets.into_iter().map(|it| (it.group_id, it.topic, it.partition, it.value));
-        visible.collect::<Vec<_>>()
+        let committed_offsets =
+            offsets.into_iter().map(|it| (it.group_id, it.topic, it.partition, it.value));
+        committed_offsets.collect::<Vec<_>>()
     };
-    assert_eq!(visible(&offsets), visible(&replayed));
+    assert_eq!(committed_offsets(&offsets), committed_offsets(&replayed));
 }
 
 fn execute_effects(
     offsets: &mut Offsets,
-    in_flight: &mut Option<GroupWrite>,
-    waiting: &mut BTreeSet<u64>,
+    in_flight_write: &mut Option<GroupWrite>,
+    pending_requests: &mut BTreeSet<u64>,
 ) {
     while let Some(effect) = offsets.poll_effect() {
         match effect {
             OffsetsEffect::Append(write) => {
-                assert!(in_flight.replace(write).is_none(), "two writes are in flight");
+                assert!(in_flight_write.replace(write).is_none(), "two writes are in flight");
             }
             OffsetsEffect::Answer { request, .. } => {
-                assert!(waiting.remove(&request.0), "a second response, or one without a request");
+                assert!(
+                    pending_requests.remove(&request.0),
+                    "a second response, or one without a request"
+                );
             }
             OffsetsEffect::RenewSession { .. } | OffsetsEffect::RestoreGroup { .. } => {}
         }

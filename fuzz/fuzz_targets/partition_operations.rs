@@ -1,5 +1,5 @@
-//! Operations on the replicas of one broker, with any offsets and epochs: nothing panics, and the
-//! invariants of one broker hold after each.
+//! Arbitrary operations on the replicas of one broker, with any offsets and epochs: nothing panics,
+//! and the broker's local invariants hold after each operation.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

@@ -14,33 +14,33 @@ use kafka_coordination::producer::{
 use libfuzzer_sys::fuzz_target;
 
 impl Input<'_> {
-    fn number(&mut self) -> i64 {
-        self.small_or_near(i64::from(i32::MAX))
+    fn integer(&mut self) -> i64 {
+        self.small_or_near_limit(i64::from(i32::MAX))
     }
 }
 
 #[allow(clippy::cast_possible_truncation, reason = "any value is a valid test input")]
 fn batch(input: &mut Input<'_>, end: i64) -> ProducerBatch {
     let kind = input.byte();
-    let base_offset = if kind & 8 == 0 { end } else { input.number() };
-    let length = input.number();
-    let timestamp = Timestamp::from_millis(input.number());
+    let base_offset = if kind & 8 == 0 { end } else { input.integer() };
+    let length = input.integer();
+    let timestamp = Timestamp::from_millis(input.integer());
     let content = match kind & 7 {
         0 => Content::EmptiedMarker { max_timestamp: timestamp },
         1 | 2 => Content::Marker(EndMarker {
             kind: if kind & 1 == 0 { MarkerKind::Abort } else { MarkerKind::Commit },
-            coordinator_epoch: input.number() as i32,
+            coordinator_epoch: input.integer() as i32,
             timestamp,
         }),
         kind => Content::Data {
-            base_sequence: input.number() as i32,
+            base_sequence: input.integer() as i32,
             max_timestamp: timestamp,
             is_transactional: kind & 1 == 0,
         },
     };
     ProducerBatch {
-        producer_id: input.number() % 8,
-        producer_epoch: input.number() as i16,
+        producer_id: input.integer() % 8,
+        producer_epoch: input.integer() as i16,
         base_offset,
         last_offset: base_offset.wrapping_add(length),
         content,
@@ -59,11 +59,11 @@ fuzz_target!(|bytes: &[u8]| {
             0..=5 => {
                 let origin =
                     [Origin::Client, Origin::Coordinator, Origin::Replication, Origin::RaftLeader];
-                let head = input.byte();
-                let guard = std::num::NonZeroU64::new(u64::from(head >> 4)).map(Guard::new);
-                let mut append = states.begin(origin[usize::from(head & 3)]).with_guard(guard);
-                if head & 4 != 0 {
-                    append = append.with_transaction_version(TransactionVersion::new(head >> 6));
+                let flags = input.byte();
+                let guard = std::num::NonZeroU64::new(u64::from(flags >> 4)).map(Guard::new);
+                let mut append = states.begin(origin[usize::from(flags & 3)]).with_guard(guard);
+                if flags & 4 != 0 {
+                    append = append.with_transaction_version(TransactionVersion::new(flags >> 6));
                 }
                 let mut end = states.map_end_offset();
                 for _ in 0..=input.byte() % 4 {
@@ -75,8 +75,8 @@ fuzz_target!(|bytes: &[u8]| {
                     }
                 }
                 assert_eq!(states.export(), before);
-                if head & 8 == 0 {
-                    states.commit(append, Timestamp::from_millis(input.number())).unwrap();
+                if flags & 8 == 0 {
+                    states.commit(append, Timestamp::from_millis(input.integer())).unwrap();
                 }
             }
             6 => {
@@ -85,26 +85,27 @@ fuzz_target!(|bytes: &[u8]| {
                 } else {
                     EpochBump::Unsupported
                 };
-                let (producer, sequence) = (input.number() % 8, input.number() as i32);
-                let (epoch, now) = (input.number() as i16, Timestamp::from_millis(input.number()));
+                let (producer, sequence) = (input.integer() % 8, input.integer() as i32);
+                let (epoch, now) =
+                    (input.integer() as i16, Timestamp::from_millis(input.integer()));
                 let _ = states.start_verification(producer, sequence, epoch, bump, now);
             }
             7 => states.confirm_completed(),
-            8 => states.on_high_watermark(input.number()),
+            8 => states.on_high_watermark(input.integer()),
             9 => {
-                states.expire(Timestamp::from_millis(input.number()));
+                states.expire(Timestamp::from_millis(input.integer()));
             }
             10 => {
-                let start = input.number().max(0);
-                let end = input.number().max(start);
+                let start = input.integer().max(0);
+                let end = input.integer().max(start);
                 let _ = states.truncate(start, end);
             }
             _ => {
                 if let Some(offset) = states.snapshot_due() {
                     states.snapshot_written(offset);
                 }
-                states.has_late_transaction(Timestamp::from_millis(input.number()));
-                states.last_stable_offset(input.number(), input.number());
+                states.has_late_transaction(Timestamp::from_millis(input.integer()));
+                states.last_stable_offset(input.integer(), input.integer());
             }
         }
         let state = states.export();

@@ -25,11 +25,11 @@ fn check(bytes: &[u8]) {
     let Some(snapshot) = parsed else {
         return;
     };
-    let mut written = Vec::new();
-    encode_snapshot(snapshot.iter(), &mut written);
+    let mut reencoded = Vec::new();
+    encode_snapshot(snapshot.iter(), &mut reencoded);
     // An entry with a negative last offset has no batch. Re-encoding keeps its other batch fields,
     // but `ProducerStates` drops them.
-    assert_eq!(written, bytes);
+    assert_eq!(reencoded, bytes);
 
     let mut states = ProducerStates::new(ProducerConfig::default());
     let now = Timestamp::from_millis(i64::MIN);

@@ -18,27 +18,27 @@ use libfuzzer_sys::fuzz_target;
 use std::collections::BTreeSet;
 
 impl Input<'_> {
-    fn number(&mut self) -> i64 {
-        self.small_or_near(i64::from(i16::MAX))
+    fn integer(&mut self) -> i64 {
+        self.small_or_near_limit(i64::from(i16::MAX))
     }
 }
 
 #[allow(clippy::cast_possible_truncation, reason = "any value is a valid test input")]
 fn run(mut input: Input<'_>) {
-    let config = TransactionConfig::default().with_expiration_ms(input.number()).with_ids_max(50);
+    let config = TransactionConfig::default().with_expiration_ms(input.integer()).with_ids_max(50);
     let mut coordinator = TransactionCoordinator::new(config, 1);
     let topic = TopicName::from("t");
-    let (mut now, mut requests) = (0_i64, 0);
-    let mut waiting = BTreeSet::new();
+    let (mut now, mut last_request_id) = (0_i64, 0);
+    let mut pending_requests = BTreeSet::new();
     let mut writes: Vec<WriteId> = Vec::new();
     let mut markers: Vec<(MarkId, i32)> = Vec::new();
     while !input.0.is_empty() {
         let operation = input.byte();
         let transactional_id = ["a", "b", "", "c"][usize::from(input.byte() % 4)];
-        let producer = ProducerKey::new(input.number(), input.number() as i16);
+        let producer = ProducerKey::new(input.integer(), input.integer() as i16);
         let version = TransactionVersion::new(input.byte() % 3);
-        now = now.saturating_add(input.number());
-        let time = if operation & 64 == 0 { now } else { input.number() };
+        now = now.saturating_add(input.integer());
+        let time = if operation & 64 == 0 { now } else { input.integer() };
         let mut slot = (operation & 32 == 0).then_some(Ok(i64::from(input.byte())));
         let env = &mut TransactionEnv {
             now: Monotonic::from_millis(now),
@@ -46,8 +46,8 @@ fn run(mut input: Input<'_>) {
             transaction_version: version,
             producer_id: &mut slot,
         };
-        requests += 1;
-        let request = RequestId(requests);
+        last_request_id += 1;
+        let request = RequestId(last_request_id);
         match operation % 12 {
             0 => {
                 let length = usize::from(input.byte()).min(input.0.len());
@@ -57,10 +57,10 @@ fn run(mut input: Input<'_>) {
             }
             1 => coordinator.loaded(env),
             2 | 3 => {
-                waiting.insert(requests);
+                pending_requests.insert(last_request_id);
                 let init = InitProducerId {
                     transactional_id,
-                    timeout_ms: input.number() as i32,
+                    timeout_ms: input.integer() as i32,
                     enable_two_phase_commit: false,
                     keep_prepared: false,
                     expected: (operation & 16 == 0).then_some(producer),
@@ -68,15 +68,15 @@ fn run(mut input: Input<'_>) {
                 coordinator.init_producer_id(request, &init, env);
             }
             4 | 5 => {
-                waiting.insert(requests);
-                let indexes = [input.number() as i32, input.number() as i32];
+                pending_requests.insert(last_request_id);
+                let indexes = [input.integer() as i32, input.integer() as i32];
                 let partitions = &[TopicPartitions { topic: &topic, partitions: &indexes }];
                 let client_version = version;
                 let add = AddPartitions { transactional_id, producer, partitions, client_version };
                 coordinator.add_partitions(request, &add, env);
             }
             6 | 7 => {
-                waiting.insert(requests);
+                pending_requests.insert(last_request_id);
                 let commit = operation & 16 == 0;
                 let client_version = version;
                 let end = EndTransaction { transactional_id, producer, commit, client_version };
@@ -96,16 +96,16 @@ fn run(mut input: Input<'_>) {
             10 => coordinator.handle_timeout(env),
             _ => {}
         }
-        execute_effects(&mut coordinator, &mut waiting, &mut writes, &mut markers);
+        execute_effects(&mut coordinator, &mut pending_requests, &mut writes, &mut markers);
     }
     coordinator.close();
-    execute_effects(&mut coordinator, &mut waiting, &mut writes, &mut markers);
-    assert!(waiting.is_empty(), "requests without a response: {waiting:?}");
+    execute_effects(&mut coordinator, &mut pending_requests, &mut writes, &mut markers);
+    assert!(pending_requests.is_empty(), "requests without a response: {pending_requests:?}");
 }
 
 fn execute_effects(
     coordinator: &mut TransactionCoordinator,
-    waiting: &mut BTreeSet<u64>,
+    pending_requests: &mut BTreeSet<u64>,
     writes: &mut Vec<WriteId>,
     markers: &mut Vec<(MarkId, i32)>,
 ) {
@@ -124,7 +124,10 @@ fn execute_effects(
                 markers.push((mark, partition.partition));
             }
             TransactionEffect::Answer { request, .. } => {
-                assert!(waiting.remove(&request.0), "a second response, or one without a request");
+                assert!(
+                    pending_requests.remove(&request.0),
+                    "a second response, or one without a request"
+                );
             }
         }
     }

@@ -37,14 +37,14 @@ fuzz_target!(|input: &[u8]| {
     let [decoder, version, rest @ ..] = input else {
         return;
     };
-    let table = table();
-    let (decoder, key, versions) = table[usize::from(*decoder) % table.len()].clone();
+    let decoders = decoders();
+    let (decoder, key, versions) = decoders[usize::from(*decoder) % decoders.len()].clone();
     let count = i16::try_from(versions.clone().count()).unwrap();
     let version = versions.start() + i16::from(*version) % count;
-    let start = [key.to_be_bytes(), version.to_be_bytes()].concat();
+    let key_and_version = [key.to_be_bytes(), version.to_be_bytes()].concat();
     let listener = ListenerName::new("CONTROLLER");
     match decoder {
-        Decoder::Request => check_memory_bound([&start, rest].concat(), |bytes| {
+        Decoder::Request => check_memory_bound([&key_and_version, rest].concat(), |bytes| {
             if let Ok((_, RequestKind::Fetch(message))) = decode_request(bytes) {
                 with_request(&message, version, Sender::default(), |request| {
                     assert_eq!(request.topics.len(), message.topics.len());
@@ -54,29 +54,32 @@ fuzz_target!(|input: &[u8]| {
         Decoder::Response => {
             check_memory_bound(rest.to_vec(), |bytes| drop(decode_response(bytes, key, version)));
         }
-        Decoder::QuorumRequest => check_memory_bound([&start, rest].concat(), |bytes| {
+        Decoder::QuorumRequest => check_memory_bound([&key_and_version, rest].concat(), |bytes| {
             if let Ok(received) = Received::decode(bytes) {
                 drop(received.asked(&listener));
                 received.reply_to().encode_error(ErrorCode::InvalidRequest).unwrap();
             }
         }),
         Decoder::QuorumResponse => {
-            let sent = [&start[..], &rest.first_chunk().copied().unwrap_or([0; 4])].concat();
-            let sent = Preamble::read(&sent).unwrap();
-            check_memory_bound(rest.to_vec(), |bytes| drop(decode_answer(sent, bytes, &listener)));
+            let header_prefix =
+                [&key_and_version[..], &rest.first_chunk().copied().unwrap_or([0; 4])].concat();
+            let header_prefix = Preamble::read(&header_prefix).unwrap();
+            check_memory_bound(rest.to_vec(), |bytes| {
+                drop(decode_answer(header_prefix, bytes, &listener))
+            });
         }
         Decoder::Streams => {
             let mut decoded = None;
-            check_memory_bound([&start, rest].concat(), |bytes| {
+            check_memory_bound([&key_and_version, rest].concat(), |bytes| {
                 decoded = streams::decode_request(bytes).ok()
             });
             if let Some((header, request)) = decoded {
                 let mut bytes = BytesMut::new();
-                let (preamble, error_response) = (
-                    Preamble::read(&[&start, rest].concat()).unwrap(),
+                let (header_prefix, error_response) = (
+                    Preamble::read(&[&key_and_version, rest].concat()).unwrap(),
                     request.error_response(ErrorCode::NotCoordinator),
                 );
-                streams::encode_response(preamble, &error_response, &mut bytes).unwrap();
+                streams::encode_response(header_prefix, &error_response, &mut bytes).unwrap();
                 streams::encode_request(&header, &request, &mut bytes).unwrap();
             }
         }
@@ -84,7 +87,7 @@ fuzz_target!(|input: &[u8]| {
     }
 });
 
-fn table() -> Vec<(Decoder, i16, RangeInclusive<i16>)> {
+fn decoders() -> Vec<(Decoder, i16, RangeInclusive<i16>)> {
     let keys = || 0..=i16::from(u8::MAX);
     let requests = keys().filter_map(|key| Some((Decoder::Request, key, request_versions(key)?)));
     let responses =

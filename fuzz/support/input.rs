@@ -14,11 +14,11 @@ impl Input<'_> {
         i64::from_be_bytes(std::array::from_fn(|_| self.byte()))
     }
 
-    /// Returns a value that is usually small, sometimes just below `edge`, and sometimes arbitrary.
-    pub(crate) fn small_or_near(&mut self, edge: i64) -> i64 {
+    /// Returns a value that is usually small, sometimes just below `limit`, and sometimes arbitrary.
+    pub(crate) fn small_or_near_limit(&mut self, limit: i64) -> i64 {
         match self.byte() {
             255 => self.any_i64(),
-            254 => edge - i64::from(self.byte()),
+            254 => limit - i64::from(self.byte()),
             small => i64::from(small) - 2,
         }
     }

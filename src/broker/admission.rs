@@ -17,7 +17,7 @@ use crate::transaction_version::TransactionVersion;
 ///
 /// Pass it to [`TransactionShard::admit`](super::TransactionShard::admit), or send
 /// [its request](Self::with_request) to another broker. [`PartitionLog::admit`] takes the response.
-/// The admission itself does not allow an append:
+/// A pending verification does not allow an append:
 ///
 /// ```compile_fail,E0308
 /// use kafka_coordination::Timestamp;
@@ -31,7 +31,9 @@ use crate::transaction_version::TransactionVersion;
 #[derive(Debug)]
 #[must_use = "the batch is refused unless the coordinator admits it"]
 pub struct Admission {
+    /// The verification guard, which the coordinator has yet to confirm.
     unconfirmed: Admitted,
+    /// Kafka's `TransactionSupportedOperation` for the version of the client's request.
     support: TransactionSupport,
     is_offset_commit: bool,
 }
@@ -63,13 +65,13 @@ impl Admission {
     ) -> T {
         let Admitted { partition: TopicPartition { topic, partition }, producer, .. } =
             &self.unconfirmed;
-        let add = AddPartitions {
+        let request = AddPartitions {
             transactional_id,
             producer: *producer,
             partitions: &[TopicPartitions { topic, partitions: &[*partition] }],
             client_version: TransactionVersion::V2,
         };
-        send(&add, !self.support.adds_partitions())
+        send(&request, !self.support.adds_partitions())
     }
 }
 
@@ -168,9 +170,9 @@ impl PartitionLog {
         admitted: &Admitted,
         producer: ProducerKey,
     ) -> Option<Guard> {
-        let applies = admitted.producer == producer
+        let is_match = admitted.producer == producer
             && admitted.partition == *self.partition()
             && Some(admitted.leader_epoch) == self.leader_epoch();
-        applies.then_some(admitted.guard)
+        is_match.then_some(admitted.guard)
     }
 }

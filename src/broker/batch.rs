@@ -20,7 +20,7 @@ pub enum LogError {
     /// The bytes are not one valid record batch.
     #[error(transparent)]
     Batch(#[from] RecordBatchError),
-    /// The batch as a whole violates the protocol or the topic config.
+    /// A batch-level check failed: the batch violates the protocol or the topic config.
     #[error("{reason}")]
     Invalid {
         /// The error for the client.

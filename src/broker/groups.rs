@@ -1,4 +1,4 @@
-//! A group coordinator on its partition of `__consumer_offsets`.
+//! The group coordinator of one `__consumer_offsets` partition, connected to that partition's log.
 
 use alloc::vec::Vec;
 use tracing::error;
@@ -32,6 +32,7 @@ use crate::transaction::{ProducerKey, TransactionMarker};
 #[derive(Debug)]
 pub struct GroupShard {
     pub(super) coordinator: GroupCoordinator,
+    /// Stores the topology descriptions of streams groups through the host's plugin (KIP-1331).
     pub(super) driver: TopologyDriver,
     /// `None` once the coordinator is closed.
     leader_epoch: Option<i32>,
@@ -116,8 +117,8 @@ impl GroupShard {
     }
 
     /// Returns the coordinator, to which the host passes non-transactional requests and metadata
-    /// changes. Do not load it, complete its writes, poll it or run its timeouts directly: this
-    /// shard does that.
+    /// changes. Do not load the coordinator, complete its writes, poll it or run its timeouts
+    /// directly: this shard does that.
     pub const fn coordinator(&mut self) -> &mut GroupCoordinator {
         &mut self.coordinator
     }
@@ -169,7 +170,7 @@ impl GroupShard {
         if let Some(leader_epoch) = self.leader_epoch {
             if self.replayed_end_offset.max(log.start_offset()) >= log.end_offset() {
                 self.coordinator.loaded_at(log.end_offset(), log.high_watermark(), env);
-                self.driver.loaded(leader_epoch, env.now);
+                self.driver.on_loaded(leader_epoch, env.now);
             }
             self.coordinator.committed(log.high_watermark(), env);
         }
@@ -228,7 +229,7 @@ impl GroupShard {
                     error!(producer_id, "marker refused: pass it to GroupShard::write_marker");
                     return Err(LogError::invalid("a marker without its transaction version"));
                 };
-                return log.append_control(&self.markers.remove(index).1, now, store);
+                return log.append_control_batch(&self.markers.remove(index).1, now, store);
             }
         }
         self.encoder.clear();

@@ -27,6 +27,7 @@ pub struct InternalTopics {
     attempts: BTreeMap<String, Attempt>,
 }
 
+/// The last `CreateTopics` attempt for a topic, kept until its retry backoff ends.
 #[derive(Debug)]
 struct Attempt {
     backoff_ms: i64,

@@ -70,7 +70,7 @@ impl IsolationLevel {
     }
 }
 
-/// A partition's part of a `Fetch` response.
+/// One partition of a `Fetch` response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use]
 #[non_exhaustive]
@@ -132,12 +132,13 @@ pub enum CheckpointError {
 pub struct PartitionLog {
     partition: TopicPartition,
     pub(super) producers: ProducerStates,
+    /// The transaction index: the aborted transactions, in the order of their markers.
     pub(super) aborted: VecDeque<AbortedTransaction>,
     leader_epoch: Option<i32>,
     start_offset: i64,
     pub(super) end_offset: i64,
     pub(super) high_watermark: i64,
-    /// `Some` while the log is open in a `Replication`.
+    /// The partition's replica state. `Some` while the log is open in a `Replication`.
     #[cfg(feature = "cluster")]
     pub(super) replica: Option<super::replication::OpenReplica>,
 }
@@ -221,9 +222,9 @@ impl PartitionLog {
         self.leader_epoch
     }
 
-    /// Makes the log the leader in this epoch, or a follower (`None`). Transaction verifications of
-    /// another epoch become invalid, and a coordinator shard of another epoch closes when it is
-    /// polled.
+    /// Makes this replica the leader in this epoch, or a follower (`None`). Transaction
+    /// verifications of another epoch become invalid, and a coordinator shard of another epoch
+    /// closes when it is polled.
     pub fn set_leader_epoch(&mut self, leader_epoch: Option<i32>) {
         #[cfg(feature = "cluster")]
         debug_assert!(self.replica.is_none(), "only `Replication` changes an open log");
@@ -275,7 +276,7 @@ impl PartitionLog {
         self.advance_high_watermark(offset);
         self.producers.on_log_start(self.start_offset);
         self.aborted.drain(..self.aborted.partition_point(|it| it.last_offset < offset));
-        self.shrink_aborted();
+        self.shrink_transaction_index();
     }
 
     /// Returns the aborted transactions whose marker offsets are in `markers`, in offset order. For
@@ -292,10 +293,10 @@ impl PartitionLog {
     /// removed their records. O(aborted transactions).
     pub fn retain_aborted(&mut self, keep: impl FnMut(&AbortedTransaction) -> bool) {
         self.aborted.retain(keep);
-        self.shrink_aborted();
+        self.shrink_transaction_index();
     }
 
-    fn shrink_aborted(&mut self) {
+    fn shrink_transaction_index(&mut self) {
         if self.aborted.capacity() / 4 > self.aborted.len() {
             self.aborted.shrink_to_fit();
         }
@@ -321,10 +322,10 @@ impl PartitionLog {
             return Err(ErrorCode::OffsetOutOfRange);
         }
         let (records, until) = read(offset..self.latest_offset(isolation).max(offset));
-        let is_filtered = isolation == IsolationLevel::ReadCommitted;
+        let is_read_committed = isolation == IsolationLevel::ReadCommitted;
         Ok(Fetched {
             records,
-            aborted_transactions: is_filtered.then(|| self.aborted_between(offset, until)),
+            aborted_transactions: is_read_committed.then(|| self.aborted_between(offset, until)),
             high_watermark: self.high_watermark,
             last_stable_offset: self.latest_offset(IsolationLevel::ReadCommitted),
             log_start_offset: self.start_offset,
@@ -360,7 +361,7 @@ impl PartitionLog {
         now: Timestamp,
         store: impl FnOnce(&LogBatch<'_>) -> Result<(), ErrorCode>,
     ) -> Result<Appended, LogError> {
-        self.reject_internal_topic()?;
+        self.reject_coordinator_topic()?;
         self.append_records((batch.header, &batch.records), Origin::Client, admitted, now, store)
     }
 
@@ -376,11 +377,11 @@ impl PartitionLog {
         now: Timestamp,
         store: impl FnOnce(&LogBatch<'_>) -> Result<(), ErrorCode>,
     ) -> Result<Appended, LogError> {
-        self.reject_internal_topic()?;
-        self.append_control(marker, now, store)
+        self.reject_coordinator_topic()?;
+        self.append_control_batch(marker, now, store)
     }
 
-    fn reject_internal_topic(&self) -> Result<(), LogError> {
+    fn reject_coordinator_topic(&self) -> Result<(), LogError> {
         if COORDINATOR_TOPICS.contains(&self.partition.topic.as_str()) {
             let reason = "only its coordinator writes to this topic";
             return Err(LogError::Invalid { code: ErrorCode::InvalidTopicException, reason });
@@ -415,7 +416,7 @@ impl PartitionLog {
         self.append_as_leader(append, batch, content, now, store)
     }
 
-    pub(super) fn append_control(
+    pub(super) fn append_control_batch(
         &mut self,
         marker: &TransactionMarker,
         now: Timestamp,

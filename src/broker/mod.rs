@@ -12,10 +12,10 @@
 //! | `__consumer_offsets` partition that the broker leads | [`GroupShard`] | `GroupCoordinatorShard` in its runtime |
 //! | `__transaction_state` partition that the broker leads | [`TransactionShard`] | `TransactionStateManager` |
 //!
-//! A shard is a coordinator on one partition of its internal topic. Keep it under the lock of that
-//! partition's log, and find it with [`Coordinators`](crate::Coordinators). Both shard types
-//! implement [`Shard`], so one loop can host them. With the feature `wire`, `wire::dispatch` turns
-//! requests into calls to the shards.
+//! A shard is the coordinator for one partition of an internal topic. Keep the shard under the lock
+//! of that partition's log, and look it up with [`Coordinators`](crate::Coordinators). Both shard
+//! types implement [`Shard`], so one event loop can drive both. With the feature `wire`,
+//! `wire::dispatch` turns requests into calls to the shards.
 //!
 //! # A produced batch
 //!

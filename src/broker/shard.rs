@@ -1,5 +1,5 @@
-//! The common interface of the group and transaction coordinators, so that one host loop serves
-//! both.
+//! The common interface of the group and transaction coordinators, so that one event loop in the
+//! host drives both.
 
 use super::batch::{LogBatch, LogError};
 use super::log::PartitionLog;
@@ -11,12 +11,12 @@ use crate::group::{GroupEnv, GroupOutput};
 use crate::time::Monotonic;
 use crate::transaction::{TransactionEnv, TransactionOutput};
 
-/// A coordinator on one partition of its internal topic: a [`GroupShard`] or a
-/// [`TransactionShard`]. No other type can implement it.
+/// The coordinator for one partition of an internal topic: a [`GroupShard`] or a
+/// [`TransactionShard`]. The trait is sealed.
 pub trait Shard: sealed::Sealed + Send + Sync + Sized + 'static {
     /// The internal topic.
     const TOPIC: &'static str;
-    /// The environment passed to each call: a [`GroupEnv`] or a [`TransactionEnv`].
+    /// The clocks and other inputs passed to each call: a [`GroupEnv`] or a [`TransactionEnv`].
     type Env<'a>;
     /// An action for the host, as returned by [`poll`](Self::poll).
     type Output;
@@ -33,8 +33,9 @@ pub trait Shard: sealed::Sealed + Send + Sync + Sized + 'static {
 
     /// Reports that every stored batch below this log end offset is replayed. Poll afterwards.
     ///
-    /// The last batch may end below the log end offset, after a truncation into a gap that
-    /// compaction has left. Without this call the shard would then wait for more batches forever.
+    /// The last batch may end below the log end offset, if the log was truncated to an offset that
+    /// compaction had removed. Without this call the shard would then wait for more batches
+    /// forever.
     fn end_replay(&mut self, log_end_offset: i64);
 
     /// Appends the coordinator's writes to `log`, and returns the next output. Poll until `None`

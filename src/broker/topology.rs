@@ -1,4 +1,5 @@
-//! Connects the streams groups of a [`GroupShard`] to the [topology manager](crate::topology).
+//! Connects the streams groups of a [`GroupShard`] to the [topology manager](crate::topology),
+//! which stores their topology descriptions through the host's plugin (KIP-1331).
 //!
 //! The coordinator rejects the deletion or conversion of a group whose topology description may be
 //! stored. The shard withholds that response, has the plugin delete the description, and retries
@@ -81,16 +82,18 @@ pub(super) struct TopologyDriver {
 
 type DeleteResults = Vec<(Box<str>, Result<(), DeleteGroupError>)>;
 
+/// A request whose response the shard inspects before it is sent.
 #[derive(Debug)]
 enum Intercepted {
     /// A heartbeat of a group whose topology description is not stored.
     Heartbeat { group_id: Box<str>, version: i16, member_epoch: i32 },
-    /// A classic join of an empty streams group whose description may be stored.
+    /// A classic `JoinGroup` for an empty streams group whose description may be stored.
     Join(Box<OwnedJoin>),
     /// The second attempt of a `DeleteGroups`, with the results of the first.
     DeleteGroups(DeleteResults),
 }
 
+/// A request that waits for an operation of the topology manager.
 #[derive(Debug)]
 enum PendingRequest {
     /// A `StreamsGroupTopologyDescriptionUpdate`. Holds the description until the plugin is called.
@@ -149,7 +152,7 @@ impl GroupShard {
         if let Err(error) = coordinator.check_streams_available() {
             return driver.respond_to_push(request, Err(PushError::Write(error.code())));
         }
-        let validity = normalize(&mut description);
+        let validity = normalize_and_validate(&mut description);
         let push = PushRequest { group_id, member_id, topology_epoch, description: validity };
         let operation =
             driver.manager.push(&push, &CoordinatorGroups(coordinator), env.random, env.now);
@@ -222,7 +225,7 @@ impl GroupShard {
         let Self { coordinator, driver, .. } = self;
         let GetCall { request, group_id, epoch } = call;
         let Some(mut group) = driver.pending_describes.remove(&request) else { return };
-        let ending = match &result {
+        let outcome = match &result {
             Ok(Some(_)) => GetEnding::Found,
             Ok(None) => GetEnding::Missing,
             Err(error) => {
@@ -231,7 +234,7 @@ impl GroupShard {
             }
         };
         let status =
-            driver.manager.described(&group_id, epoch, ending, &CoordinatorGroups(coordinator));
+            driver.manager.described(&group_id, epoch, outcome, &CoordinatorGroups(coordinator));
         group.topology_description = result.unwrap_or_default();
         group.topology_description_status = status.code();
         driver.respond_to_describe(request, Ok(group));
@@ -257,13 +260,13 @@ impl TopologyDriver {
     }
 
     /// Reports that the log is replayed. Only the first call has an effect.
-    pub(super) fn loaded(&mut self, leader_epoch: i32, now: Monotonic) {
+    pub(super) fn on_loaded(&mut self, leader_epoch: i32, now: Monotonic) {
         _ = self.manager.loaded(leader_epoch, now);
     }
 
     /// Fails every waiting request. The results of plugin calls in flight are not recorded: the
-    /// stored epochs of their groups stay `Uncertain` in the log, and the next coordinator repairs
-    /// them.
+    /// stored topology epochs of their groups stay `Uncertain` in the log, and the next coordinator
+    /// resolves them.
     pub(super) fn close(&mut self) {
         let code = ErrorCode::NotCoordinator;
         self.manager.unloaded();
@@ -280,38 +283,44 @@ impl TopologyDriver {
         self.manager.next_deadline()
     }
 
-    pub(super) fn handle_timeout(&mut self, groups: &mut GroupCoordinator, env: &mut GroupEnv<'_>) {
-        self.manager.handle_timeout(&CoordinatorGroups(groups), env.random, env.now);
-        self.process_effects(groups, env);
+    pub(super) fn handle_timeout(
+        &mut self,
+        coordinator: &mut GroupCoordinator,
+        env: &mut GroupEnv<'_>,
+    ) {
+        self.manager.handle_timeout(&CoordinatorGroups(coordinator), env.random, env.now);
+        self.process_effects(coordinator, env);
     }
 
     /// Returns the next response that does not come from the coordinator.
     pub(super) fn poll(
         &mut self,
-        groups: &mut GroupCoordinator,
+        coordinator: &mut GroupCoordinator,
         env: &mut GroupEnv<'_>,
     ) -> Option<(RequestId, GroupResponse)> {
-        self.process_effects(groups, env);
+        self.process_effects(coordinator, env);
         self.responses.pop_front()
     }
 
-    /// Passes events and effects between the coordinator and the manager until neither has any. It
-    /// runs after each call to the manager, so that the manager's records are written before
+    /// Passes events and effects between the coordinator and the manager until both queues are
+    /// empty. Runs after each call to the manager, so that the manager's records are written before
     /// another request reads the group.
-    fn process_effects(&mut self, groups: &mut GroupCoordinator, env: &mut GroupEnv<'_>) {
+    fn process_effects(&mut self, coordinator: &mut GroupCoordinator, env: &mut GroupEnv<'_>) {
         loop {
             if let Some(effect) = self.manager.poll_effect() {
-                self.execute(effect, groups, env);
+                self.execute_effect(effect, coordinator, env);
                 continue;
             }
-            match groups.poll_description_event() {
+            match coordinator.poll_description_event() {
                 Some(DescriptionEvent::Changed { group_id }) => {
-                    self.manager
-                        .observe(&group_id, CoordinatorGroups(groups).latest(&group_id).as_ref());
+                    self.manager.observe(
+                        &group_id,
+                        CoordinatorGroups(coordinator).latest(&group_id).as_ref(),
+                    );
                 }
                 Some(DescriptionEvent::Written { tag, result }) => {
                     let (operation, groups) =
-                        (OperationId::from_number(tag), CoordinatorGroups(groups));
+                        (OperationId::from_number(tag), CoordinatorGroups(coordinator));
                     self.manager.written(operation, result, &groups, env.random, env.now);
                 }
                 None => return,
@@ -319,26 +328,26 @@ impl TopologyDriver {
         }
     }
 
-    fn execute(
+    fn execute_effect(
         &mut self,
         effect: TopologyEffect,
-        groups: &mut GroupCoordinator,
+        coordinator: &mut GroupCoordinator,
         env: &mut GroupEnv<'_>,
     ) {
         match effect {
             TopologyEffect::Write { operation, beliefs, .. } => {
-                let epochs = beliefs.iter().map(|BeliefWrite { group_id, belief }| {
-                    let (stored, failed) = belief.to_record();
+                let epochs = beliefs.iter().map(|BeliefWrite { group_id, belief: epochs }| {
+                    let (stored, failed) = epochs.to_record();
                     (&**group_id, DescriptionEpochs { stored, failed })
                 });
-                groups.write_description_epochs(
+                coordinator.write_description_epochs(
                     operation.number(),
                     &epochs.collect::<Vec<_>>(),
                     env,
                 );
             }
             TopologyEffect::AwaitCommit { operation } => {
-                groups.write_description_epochs(operation.number(), &[], env);
+                coordinator.write_description_epochs(operation.number(), &[], env);
             }
             TopologyEffect::Set { operation, call } => {
                 if let Some((_, PendingRequest::Push(description))) =
@@ -361,14 +370,14 @@ impl TopologyDriver {
                 {
                     self.intercepted.insert(request, Intercepted::DeleteGroups(first_attempt));
                     let group_ids: Vec<&str> = remaining.iter().map(Arc::as_ref).collect();
-                    groups.delete_groups(request, &group_ids, env);
+                    coordinator.delete_groups(request, &group_ids, env);
                 }
             }
             TopologyEffect::Join { operation, .. } => {
                 if let Some((request, PendingRequest::Join(join, _))) =
                     self.pending.remove(&operation)
                 {
-                    join.with_request(|join| groups.join(request, join, env));
+                    join.with_request(|join| coordinator.join(request, join, env));
                 }
             }
             TopologyEffect::RefuseDeleteGroups { operation, code }
@@ -387,7 +396,7 @@ impl TopologyDriver {
         &mut self,
         request: RequestId,
         mut response: GroupResponse,
-        groups: &mut GroupCoordinator,
+        coordinator: &mut GroupCoordinator,
         env: &mut GroupEnv<'_>,
     ) -> Option<GroupResponse> {
         match (self.intercepted.remove(&request), &mut response) {
@@ -401,18 +410,25 @@ impl TopologyDriver {
                 let (group_id, error, statuses) = (&*group_id, ErrorCode::None, &*statuses);
                 let input =
                     Heartbeat { group_id, version, member_epoch, error, statuses, current, belief };
-                heartbeat.is_description_required =
-                    self.manager.heartbeat(&input, &CoordinatorGroups(groups), env.random, env.now);
+                heartbeat.is_description_required = self.manager.heartbeat(
+                    &input,
+                    &CoordinatorGroups(coordinator),
+                    env.random,
+                    env.now,
+                );
             }
             (Some(Intercepted::Join(join)), GroupResponse::JoinGroup(first_attempt))
                 if first_attempt.result == Err(ClassicGroupError::Rebalancing) =>
             {
-                match self.manager.classic_join(&join.group_id, &CoordinatorGroups(groups), env.now)
-                {
+                match self.manager.classic_join(
+                    &join.group_id,
+                    &CoordinatorGroups(coordinator),
+                    env.now,
+                ) {
                     ClassicJoin::Refused => return Some(response),
                     // The group has changed while the response waited for a commit.
                     ClassicJoin::Admitted => {
-                        join.with_request(|join| groups.join(request, join, env));
+                        join.with_request(|join| coordinator.join(request, join, env));
                     }
                     ClassicJoin::Pending(operation) => {
                         self.pending.insert(
@@ -437,13 +453,15 @@ impl TopologyDriver {
                 return Some(GroupResponse::DeleteGroups(first_attempt));
             }
             (None, GroupResponse::DeleteGroups(first_attempt))
-                if first_attempt.iter().any(has_description) =>
+                if first_attempt.iter().any(is_blocked_by_description) =>
             {
-                let groups_with_description =
-                    first_attempt.iter().filter(|it| has_description(it)).map(|(id, _)| &**id);
+                let groups_with_description = first_attempt
+                    .iter()
+                    .filter(|it| is_blocked_by_description(it))
+                    .map(|(id, _)| &**id);
                 let operation = self.manager.delete_groups(
                     groups_with_description,
-                    &CoordinatorGroups(groups),
+                    &CoordinatorGroups(coordinator),
                     env.now,
                 );
                 self.pending.insert(
@@ -470,7 +488,7 @@ impl TopologyDriver {
                 self.responses.push_back((request, GroupResponse::JoinGroup(response)));
             }
             Some((request, PendingRequest::DeleteGroups(mut results))) => {
-                for (_, result) in results.iter_mut().filter(|it| has_description(it)) {
+                for (_, result) in results.iter_mut().filter(|it| is_blocked_by_description(it)) {
                     *result = Err(DeleteGroupError::Coordinator { code });
                 }
                 self.responses.push_back((request, GroupResponse::DeleteGroups(results)));
@@ -495,13 +513,14 @@ impl TopologyDriver {
     }
 }
 
-fn has_description((_, result): &(Box<str>, Result<(), DeleteGroupError>)) -> bool {
+/// Whether a group was not deleted because its topology description may be stored.
+fn is_blocked_by_description((_, result): &(Box<str>, Result<(), DeleteGroupError>)) -> bool {
     *result == Err(DeleteGroupError::DescriptionStored)
 }
 
 /// Validates the node types of a description. As Kafka does, it drops duplicate names, and the
 /// fields that do not apply to a node's type.
-fn normalize(description: &mut TopologyDescription) -> Description {
+fn normalize_and_validate(description: &mut TopologyDescription) -> Description {
     let TopologyDescription { subtopologies, global_stores } = description;
     let store_nodes = global_stores.iter_mut().flat_map(|(source, processor)| [source, processor]);
     let mut types = Vec::new();
@@ -543,6 +562,7 @@ impl Groups for CoordinatorGroups<'_> {
     }
 }
 
+/// Converts the coordinator's topology epochs of a group to the manager's view of the group.
 fn streams_group(epochs: TopologyEpochs) -> StreamsGroup {
     let DescriptionEpochs { stored, failed } = epochs.description;
     // An unknown sentinel value, written by a later version, may mean that a description is stored.
@@ -554,7 +574,8 @@ fn streams_group(epochs: TopologyEpochs) -> StreamsGroup {
     }
 }
 
-/// A [`JoinGroup`] that waits for a streams group to be converted to a classic group.
+/// An owned copy of a [`JoinGroup`] request that waits for a streams group to be converted to a
+/// classic group.
 #[derive(Debug)]
 struct OwnedJoin {
     version: i16,

@@ -1,4 +1,5 @@
-//! A transaction coordinator on its partition of `__transaction_state`.
+//! The transaction coordinator of one `__transaction_state` partition, connected to that
+//! partition's log.
 
 use super::admission::Admission;
 use super::batch::{BatchEncoder, LogBatch, LogError};
@@ -71,7 +72,7 @@ impl TransactionShard {
     }
 
     /// Returns the coordinator, to which the host passes requests, marker results and timeouts. Do
-    /// not load it, complete its writes or poll it directly: this shard does that.
+    /// not load the coordinator, complete its writes or poll it directly: this shard does that.
     pub const fn coordinator(&mut self) -> &mut TransactionCoordinator {
         &mut self.coordinator
     }
@@ -88,12 +89,12 @@ impl TransactionShard {
         admission: &Admission,
         env: &mut TransactionEnv<'_>,
     ) -> Option<ErrorCode> {
-        admission.with_request(transactional_id, |add, verify_only| {
+        admission.with_request(transactional_id, |add_partitions, verify_only| {
             if verify_only {
-                let verified = self.coordinator.verify_one(add);
+                let verified = self.coordinator.verify_one(add_partitions);
                 return Some(verified.map_or_else(|error| error.code(), |()| ErrorCode::None));
             }
-            self.coordinator.add_partitions(request, add, env);
+            self.coordinator.add_partitions(request, add_partitions, env);
             None
         })
     }

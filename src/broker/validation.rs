@@ -1,4 +1,5 @@
-//! The checks of a produced batch that need no state of the log: Kafka's `LogValidator`.
+//! The validation of a produced batch that does not depend on the log's state: Kafka's
+//! `LogValidator`.
 
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
@@ -86,9 +87,10 @@ pub trait RecordCodec {
     ) -> Result<Vec<u8>, LogError>;
 }
 
-struct DecompressOnly<'a>(Decompress<'a>);
+/// A [`RecordCodec`] that decompresses records, but cannot re-encode them.
+struct DecompressOnlyCodec<'a>(Decompress<'a>);
 
-impl RecordCodec for DecompressOnly<'_> {
+impl RecordCodec for DecompressOnlyCodec<'_> {
     fn scan(
         &mut self,
         batch: &RecordBatch<'_>,
@@ -143,6 +145,7 @@ impl Default for LogValidator {
 pub struct ValidBatch<'a> {
     pub(super) header: EncodedHeader,
     pub(super) records: Cow<'a, [u8]>,
+    /// Kafka's `TransactionSupportedOperation` for the version of the `Produce` request.
     pub(super) support: TransactionSupport,
 }
 
@@ -173,7 +176,7 @@ struct RecordValidator<'a> {
 
 impl RecordValidator<'_> {
     #[inline]
-    fn push(&mut self, record: RecordSummary) {
+    fn validate_record(&mut self, record: RecordSummary) {
         let RecordSummary { timestamp, .. } = record;
         let is_out_of_range = self.now.millis_since(timestamp)
             > self.validator.timestamp_before_max_ms
@@ -219,7 +222,7 @@ impl LogValidator {
         now: Timestamp,
         decompress: Decompress<'_>,
     ) -> Result<ValidBatch<'a>, LogError> {
-        self.validate_with(records, version, now, &mut DecompressOnly(decompress))
+        self.validate_with(records, version, now, &mut DecompressOnlyCodec(decompress))
     }
 
     /// Like [`validate`](Self::validate), but re-encodes the records if the topic has another
@@ -242,23 +245,25 @@ impl LogValidator {
         if records.is_empty() {
             return Err(NOT_ONE_BATCH);
         }
-        let (produced, []) = RecordBatch::read_first(records)? else { return Err(NOT_ONE_BATCH) };
-        self.check_header(&produced, version)?;
+        let (produced_batch, []) = RecordBatch::read_first(records)? else {
+            return Err(NOT_ONE_BATCH);
+        };
+        self.check_header(&produced_batch, version)?;
         // Validate the producer's record timestamps, even if the header has the `LogAppendTime`
         // flag.
-        let batch = produced.with_create_time();
+        let batch = produced_batch.with_create_time();
         let record_validator = self.check_records(&batch, now, codec)?;
         let max_timestamp = match self.timestamp_type {
             TimestampType::CreateTime => record_validator.max_timestamp,
             TimestampType::LogAppendTime => now,
         };
-        let produced_compression = produced.header().compression;
+        let produced_compression = produced_batch.header().compression;
         let compression = self.compression.unwrap_or(produced_compression);
         let timestamp_type = self.timestamp_type;
         let fields =
-            BatchHeader { compression, timestamp_type, max_timestamp, ..*produced.header() };
+            BatchHeader { compression, timestamp_type, max_timestamp, ..*produced_batch.header() };
 
-        let (mut header, records) = EncodedHeader::split(&produced);
+        let (mut header, records) = EncodedHeader::split(&produced_batch);
         let mut records = Cow::Borrowed(records);
         if compression != produced_compression || !record_validator.has_consecutive_offsets {
             records = Cow::Owned(codec.encode(&batch, compression)?);
@@ -321,7 +326,7 @@ impl LogValidator {
         };
         if batch.header().compression == Compression::None {
             for record in batch.records()? {
-                record_validator.push(record?.into());
+                record_validator.validate_record(record?.into());
             }
         } else {
             codec.scan(batch, &mut |record| {
@@ -329,7 +334,7 @@ impl LogValidator {
                     let reason = "a record is larger than max.decompressed.message.bytes";
                     return Err(LogError::invalid(reason));
                 }
-                record_validator.push(record);
+                record_validator.validate_record(record);
                 Ok(())
             })?;
         }

@@ -1,5 +1,5 @@
 //! Owned values in the flexible encoding (KIP-482), for records and messages that are fully decoded
-//! instead of read in place.
+//! instead of borrowed from their bytes.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -8,12 +8,13 @@ use super::reader::{Malformed, Reader};
 use super::text::Text;
 use super::writer::{put_compact_count, put_compact_string, put_uvarint};
 
-/// A field of a flexible record or message. A structure reads and writes its own tagged fields.
+/// A type that is encoded as a field of a flexible record or message. A structure reads and writes
+/// its own tagged fields.
 pub(crate) trait Flexible: Sized {
     fn put(&self, out: &mut Vec<u8>);
 
-    /// Reads a value. Allocates in proportion to the bytes read, never to an untrusted element
-    /// count.
+    /// Reads a value. Memory is allocated in proportion to the bytes read, not to an untrusted
+    /// element count.
     fn read(reader: &mut Reader<'_>) -> Result<Self, Malformed>;
 }
 

@@ -2,7 +2,7 @@
 
 use core::str;
 
-/// Why bytes cannot be decoded. Each format converts this into its own error type.
+/// A decoding error. Each format converts it into its own error type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(unnameable_types, reason = "used by the supertrait that seals `Element`")]
 pub enum Malformed {

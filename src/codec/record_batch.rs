@@ -15,8 +15,11 @@ use crate::time::Timestamp;
 /// The position of the magic byte, in older formats too.
 const MAGIC_POSITION: usize = 16;
 
-/// The minimum batch length in any record format, and the minimum in format 2.
-const MIN_BATCH_LENGTHS: (i32, i32) = (14, 49);
+/// The minimum batch length in format 0, which is the lowest of all record formats.
+const MIN_BATCH_LENGTH_V0: i32 = 14;
+
+/// The minimum batch length in format 2.
+const MIN_BATCH_LENGTH_V2: i32 = 49;
 
 /// Why bytes are not a valid record batch, or why a producer's batch is invalid.
 ///
@@ -128,7 +131,7 @@ pub(crate) fn split_first_batch(bytes: &[u8]) -> Result<(&[u8], &[u8]), RecordBa
     let length =
         { bytes.get(LOG_OVERHEAD - 4..) }.and_then(<[u8]>::first_chunk).ok_or(incomplete)?;
     let length = i32::from_be_bytes(*length);
-    if length < MIN_BATCH_LENGTHS.0 {
+    if length < MIN_BATCH_LENGTH_V0 {
         return Err(RecordBatchError::BatchLength { length });
     }
     let magic = bytes.get(MAGIC_POSITION).ok_or(incomplete)?.cast_signed();
@@ -139,7 +142,7 @@ pub(crate) fn split_first_batch(bytes: &[u8]) -> Result<(&[u8], &[u8]), RecordBa
     if available < needed.min(BATCH_HEADER_SIZE) {
         return Err(incomplete);
     }
-    if length < MIN_BATCH_LENGTHS.1 {
+    if length < MIN_BATCH_LENGTH_V2 {
         return Err(RecordBatchError::BatchLength { length });
     }
     bytes.split_at_checked(needed).ok_or(RecordBatchError::Incomplete { needed, available })
@@ -344,16 +347,16 @@ impl<'a> Iterator for Records<'a> {
     }
 }
 
-/// Reads a varint length, which must be at least `least`.
+/// Reads a varint length, which must be at least `min_length`.
 #[inline]
 fn read_length(
     reader: &mut Reader<'_>,
     field: &'static str,
-    least: i32,
+    min_length: i32,
 ) -> Result<i32, RecordBatchError> {
     let length = reader.varint(field)?;
-    if length < least {
-        return Err(RecordBatchError::Length { field, length, least });
+    if length < min_length {
+        return Err(RecordBatchError::Length { field, length, least: min_length });
     }
     Ok(length)
 }

@@ -87,7 +87,7 @@ pub(crate) fn put_short_string(
     Ok(())
 }
 
-/// The maximum length of a `STRING`.
+/// The maximum length of a `STRING`, whose length prefix is an `INT16` (Java's `short`).
 pub(crate) const SHORT_STRING_MAX: usize = i16::MAX as usize;
 
 /// Checks that a string fits into a `STRING`.

@@ -4,16 +4,16 @@ use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use tracing::debug;
 
+use super::change_tracking::WatchIndex;
 use super::config::CacheConfig;
 use super::context::{
     ContextKind, FetchContext, FetchState, PendingFetch, SlotFinder, Uncached, Visit,
 };
-use super::marks::WatchIndex;
 use super::read::{FetchAnswer, PartitionRead};
 use super::request::{FetchMetadata, FetchRequest};
 use super::response::empty_size;
 use super::session::{Session, Sessions};
-use super::shards::{Removal, Shards};
+use super::shards::{RemovalReason, Shards};
 use super::table::{PartitionTable, TableDelta, as_u32};
 use crate::error_code::ErrorCode;
 use crate::metadata::TopicNames;
@@ -41,7 +41,7 @@ pub struct FetchCache {
     pub(super) sessions: Sessions,
     /// The sessions that contain each topic. Empty without change tracking.
     pub(super) watch_index: WatchIndex,
-    /// The number of calls to [`mark_all`](Self::mark_all).
+    /// The number of calls to [`mark_all`](Self::mark_all), which marks all partitions as dirty.
     pub(super) mark_all_count: u64,
     /// The session count of each principal. Empty unless there is a limit per principal.
     pub(super) principals: HashMap<u64, u32, FixedState>,
@@ -117,7 +117,7 @@ impl FetchCache {
     ) -> FetchContext {
         let session_key = self.sessions.find(request.metadata.session_id);
         if request.metadata.is_full() {
-            let closed_table = session_key.and_then(|key| self.remove(key, Removal::Closed));
+            let closed_table = session_key.and_then(|key| self.remove(key, RemovalReason::Closed));
             return FetchContext::full(request, names, self.config.hash_seed, closed_table);
         }
         let Some((key, session)) = session_key.and_then(|it| Some((it, self.sessions.get(it)?)))
@@ -137,7 +137,7 @@ impl FetchCache {
         let mut has_grown = false;
         if has_changes || session.cached_size == 0 {
             let Some(has_added) = self.update_session(key, request, names) else {
-                let closed_table = self.remove(key, Removal::Closed);
+                let closed_table = self.remove(key, RemovalReason::Closed);
                 return FetchContext::sessionless(
                     request,
                     names,
@@ -200,22 +200,23 @@ impl FetchCache {
         let is_within_limits = partitions <= limits.session_partitions
             && self.stats.partitions <= limits.cached_partitions
             && self.stats.bytes <= limits.cached_bytes;
-        if is_within_limits { None } else { self.take(key, Removal::OverLimit) }
+        if is_within_limits { None } else { self.take_session(key, RemovalReason::OverLimit) }
     }
 
     /// Returns the partitions to read, in the order of the session.
     ///
-    /// With [`ChangeTracking::On`](super::ChangeTracking::On) it returns only the partitions that
-    /// may have changed, and clears their marks. If the session has accepted a later request in the
-    /// meantime, no partitions are returned, and the response will be an error.
+    /// With [`ChangeTracking::On`](super::ChangeTracking::On) it returns only the dirty partitions,
+    /// which may have something to report, and resets the marks that [`mark`](Self::mark) set on
+    /// them. If the session has accepted a later request in the meantime, no partitions are
+    /// returned, and the response will be an error.
     ///
-    /// O(partitions visited); O(changed · log changed) with change tracking.
+    /// O(partitions returned); O(changed · log changed) with change tracking.
     #[doc(alias = "foreachPartition")]
     pub fn visit<'a>(&'a mut self, context: &'a FetchContext) -> Visit<'a> {
         match &context.fetch {
-            FetchState::OfSession(pending, _) => match self.sessions.awaiting_mut(pending) {
+            FetchState::OfSession(pending, _) => match self.sessions.get_mut_if_pending(pending) {
                 Some(session) => session.visit(self.mark_all_count),
-                None => self.shards.detached(pending).map_or_else(Visit::empty, Visit::all),
+                None => self.shards.detached_table(pending).map_or_else(Visit::empty, Visit::all),
             },
             FetchState::Uncached(uncached) => {
                 uncached.table().map_or_else(Visit::empty, Visit::all)
@@ -223,8 +224,8 @@ impl FetchCache {
         }
     }
 
-    /// Returns a lookup of the slots of a context's partitions, for read results that are keyed by
-    /// topic and partition.
+    /// Returns a lookup of the slots (handles) of a context's partitions, for read results that are
+    /// keyed by topic and partition.
     pub fn slots<'a>(&'a self, context: &'a FetchContext) -> SlotFinder<'a> {
         SlotFinder::new(self.table(context))
     }
@@ -233,9 +234,9 @@ impl FetchCache {
     #[inline]
     fn table<'a>(&'a self, context: &'a FetchContext) -> Option<&'a PartitionTable> {
         match &context.fetch {
-            FetchState::OfSession(pending, _) => match self.sessions.awaiting(pending) {
+            FetchState::OfSession(pending, _) => match self.sessions.get_if_pending(pending) {
                 Some(session) => Some(&session.table),
-                None => self.shards.detached(pending),
+                None => self.shards.detached_table(pending),
             },
             FetchState::Uncached(uncached) => uncached.table(),
         }
@@ -288,15 +289,15 @@ impl FetchCache {
         now: Monotonic,
     ) -> FetchAnswer {
         match context.fetch {
-            FetchState::OfSession(pending, _) => match self.sessions.awaiting_mut(&pending) {
+            FetchState::OfSession(pending, _) => match self.sessions.get_mut_if_pending(&pending) {
                 Some(session) => {
-                    let repeated_count = session.report(reads, self.mark_all_count);
+                    let repeated_count = session.apply_reads(reads, self.mark_all_count);
                     if repeated_count > self.config.limits.repeated_partitions as usize {
-                        self.take(pending.key, Removal::OverLimit);
+                        self.take_session(pending.key, RemovalReason::OverLimit);
                     }
                     FetchAnswer::new(ErrorCode::None, pending.session_id)
                 }
-                None => self.finish_late(&pending, reads),
+                None => self.finish_stale_fetch(&pending, reads),
             },
             FetchState::Uncached(uncached) => self.finish_uncached(uncached, reads, random, now),
         }
@@ -304,9 +305,13 @@ impl FetchCache {
 
     /// Finishes a request whose session was removed or has accepted a later request.
     #[cold]
-    fn finish_late(&mut self, pending: &PendingFetch, reads: &mut [PartitionRead]) -> FetchAnswer {
+    fn finish_stale_fetch(
+        &mut self,
+        pending: &PendingFetch,
+        reads: &mut [PartitionRead],
+    ) -> FetchAnswer {
         if let Some(mut table) = self.shards.take_detached(pending) {
-            table.report_untracked(reads);
+            table.apply_reads_untracked(reads);
             return FetchAnswer::new(ErrorCode::None, pending.session_id);
         }
         for read in reads {
@@ -324,7 +329,9 @@ impl FetchCache {
         now: Monotonic,
     ) -> FetchAnswer {
         let (error, session_id) = match uncached {
-            Uncached::Full(new) => return self.create(new, reads, random, now),
+            Uncached::Full(new_session) => {
+                return self.finish_full_fetch(new_session, reads, random, now);
+            }
             Uncached::Sessionless(table) => {
                 for read in reads {
                     read.set_included(table.entry(read.slot()).is_some());
@@ -332,7 +339,7 @@ impl FetchCache {
                 (ErrorCode::None, FetchMetadata::INVALID_SESSION_ID)
             }
             Uncached::OverLimit(mut session) => {
-                session.table.report_untracked(reads);
+                session.table.apply_reads_untracked(reads);
                 (ErrorCode::None, session.session_id)
             }
             Uncached::Error(error) => {
@@ -356,7 +363,7 @@ impl FetchCache {
     pub fn throttle(&mut self, context: FetchContext, throttle_time_ms: i32) -> FetchAnswer {
         let mut error = ErrorCode::None;
         if let FetchState::OfSession(pending, _) = &context.fetch {
-            if let Some(session) = self.sessions.awaiting_mut(pending) {
+            if let Some(session) = self.sessions.get_mut_if_pending(pending) {
                 session.throttle();
             } else if self.shards.take_detached(pending).is_none() {
                 error = ErrorCode::InvalidFetchSessionEpoch;

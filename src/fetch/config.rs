@@ -21,8 +21,8 @@ pub struct CacheConfig {
     pub(super) limits: Limits,
 }
 
-/// The limits that Kafka does not have. The `detached_*` limits apply per shard, to removed
-/// sessions that still have a pending fetch.
+/// The limits that Kafka does not have. The `detached_*` limits apply per shard, to sessions that
+/// were removed from the cache but still have a pending fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Limits {
     pub(super) session_partitions: u32,
@@ -37,20 +37,25 @@ pub(super) struct Limits {
 /// Whether the host reports partition changes to the cache, so that fetches can skip unchanged
 /// partitions.
 ///
-/// With change tracking a partition of a session is in one of these states. A `Clean` partition is
-/// skipped by fetches; [`FetchCache::quiet_at`](super::FetchCache::quiet_at) calls it quiet. A
-/// `CleanListed` partition has nothing to report but is still in the list of partitions to visit.
-/// It becomes `Clean` when a visit skips it.
+/// With change tracking a partition of a session is in one of these states:
 ///
-#[doc = include_str!("../../docs/pictures/tracked_partitions.svg")]
+/// - `Clean`: it has nothing to report, and fetches skip it. See
+///   [`FetchCache::quiet_at`](super::FetchCache::quiet_at).
+/// - `Dirty`: it may have something to report, and is in the session's dirty list.
+/// - `NewlyDirty`: it changed after the last [`visit`](super::FetchCache::visit), which returns the
+///   partitions to read. The pending response may lack that change, so the partition stays dirty.
+/// - `CleanInList`: it has nothing to report, but is still in the dirty list. The next `visit`
+///   removes it from the list.
+///
+#[doc = include_str!("../../docs/diagrams/tracked_partitions.svg")]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "on or off")]
 pub enum ChangeTracking {
-    /// The host marks nothing. Each fetch visits every partition of its session, as in Kafka.
+    /// The host reports no changes. Each fetch reads every partition of its session, as in Kafka.
     #[default]
     Off,
-    /// The host marks each change with [`FetchCache::mark`](super::FetchCache::mark). A fetch
-    /// visits only the partitions that may have changed. The responses are the same as with `Off`.
+    /// The host marks each change with [`FetchCache::mark`](super::FetchCache::mark). A fetch reads
+    /// only the partitions that may have changed. The responses are the same as with `Off`.
     On,
 }
 

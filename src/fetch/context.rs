@@ -79,7 +79,7 @@ pub(super) struct PendingFetch {
 pub enum ContextKind {
     /// The request's session is unknown or does not match the request. The response is an error.
     Error,
-    /// An incremental request. It visits the session's partitions, and the response includes the
+    /// An incremental request. It reads the session's partitions, and the response includes the
     /// partitions that changed.
     Incremental,
     /// A full request that asks for a new session.
@@ -173,11 +173,11 @@ impl FetchContext {
         self.version
     }
 
-    /// The number of partitions in the fetch. A visit may return fewer, since it omits unchanged
-    /// partitions.
+    /// The number of partitions in the fetch. [`FetchCache::visit`](super::FetchCache::visit) may
+    /// return fewer, since it omits unchanged partitions.
     ///
     /// A fetch need not be delayed if none of its partitions can be read. Use this count for that
-    /// check, not the number of visited partitions.
+    /// check, not the number of partitions that `visit` returns.
     pub fn partition_count(&self) -> usize {
         match &self.fetch {
             &FetchState::OfSession(_, partitions) => partitions as usize,
@@ -270,11 +270,11 @@ impl<'a> Iterator for Visit<'a> {
 /// partition.
 ///
 /// Returned by [`FetchCache::slots`](super::FetchCache::slots). A lookup is O(1), and fastest in
-/// the order of the visit.
+/// the order in which `visit` returns the partitions.
 #[derive(Clone, Debug)]
 pub struct SlotFinder<'a> {
     table: Option<&'a PartitionTable>,
-    /// The topic that was found last.
+    /// The index of the topic that was found last.
     topic: Option<u32>,
     /// The slot after the last slot found.
     next: Slot,

@@ -8,7 +8,7 @@ use super::context::NewSession;
 use super::read::{Evicted, EvictionReason};
 use super::request::FetcherKind;
 use super::session::Session;
-use super::shards::{Removal, Shard};
+use super::shards::{RemovalReason, Shard};
 use super::table::as_u32;
 use crate::time::Monotonic;
 
@@ -31,16 +31,16 @@ impl FetchCache {
         {
             return None;
         }
-        let index = self.shards.router.next_shard() % self.shards.all.len();
-        let shard = self.shards.all.get(index)?;
+        let index = self.shards.router.next_shard() % self.shards.by_index.len();
+        let shard = self.shards.by_index.get(index)?;
         let ids = shard.ids.clone();
-        if shard.sessions >= self.config.shard_slots() {
+        if shard.session_count >= self.config.shard_slots() {
             let is_privileged = new_session.fetcher == FetcherKind::Follower;
             let size = as_u32(new_session.table.len());
             let (key, reason) = self.select_victim(index, is_privileged, size, now)?;
             let &Session { id: session_id, principal, .. } = self.sessions.get(key)?;
             *evicted = Some(Evicted { session_id, principal, reason });
-            self.remove(key, Removal::Evicted(reason));
+            self.remove(key, RemovalReason::Evicted(reason));
         }
         Some(ids)
     }
@@ -50,8 +50,8 @@ impl FetchCache {
         self.principals.get(&principal).copied().unwrap_or(0)
     }
 
-    /// Selects the session to evict from a full shard for a new session with this privilege and
-    /// size.
+    /// Selects the session to evict from a full shard for a new session with this privilege
+    /// (follower or consumer) and partition count.
     fn select_victim(
         &mut self,
         shard: usize,
@@ -59,24 +59,24 @@ impl FetchCache {
         size: u32,
         now: Monotonic,
     ) -> Option<(u32, EvictionReason)> {
-        let Shard { ids, order, .. } = self.shards.all.get_mut(shard)?;
-        if !order.is_enabled() {
+        let Shard { ids, eviction_order, .. } = self.shards.by_index.get_mut(shard)?;
+        if !eviction_order.is_enabled() {
             let sessions = self.sessions.iter_mut().filter(|session| ids.contains(&session.id));
-            order.enable(sessions.map(|session| {
+            eviction_order.enable(sessions.map(|session| {
                 let priority = session.priority();
                 (session.id, &mut session.eviction_key, priority)
             }));
             self.shards.has_eviction_order = true;
         }
-        while let Some((used, id)) = order.stale_candidate(now) {
+        while let Some((stored_last_used, id)) = eviction_order.stale_candidate(now) {
             let key = self.sessions.find(id)?;
             let session = self.sessions.get_mut(key)?;
-            if session.last_used == used {
+            if session.last_used == stored_last_used {
                 return Some((key, EvictionReason::Stale));
             }
-            order.update_last_used(id, &mut session.eviction_key, session.last_used);
+            eviction_order.update_last_used(id, &mut session.eviction_key, session.last_used);
         }
-        let (id, reason) = order.victim_by_priority(is_privileged, size)?;
+        let (id, reason) = eviction_order.victim_by_priority(is_privileged, size)?;
         Some((self.sessions.find(id)?, reason))
     }
 
@@ -87,45 +87,46 @@ impl FetchCache {
             && let Some(shard) = self.shards.get_mut(session.id)
         {
             let priority = session.priority();
-            shard.order.touch(session.id, &mut session.eviction_key, priority);
+            shard.eviction_order.touch(session.id, &mut session.eviction_key, priority);
         }
     }
 }
 
 /// The sort key for eviction by priority, lowest first: privilege, partition count, session id.
-type EvictionRank = (bool, u32, i32);
+type PriorityKey = (bool, u32, i32);
 
-/// The orders in which the sessions of a shard are evicted.
+/// The sessions of a shard, sorted for eviction: by last use, and by priority.
 ///
-/// The orders are built when the shard is full, and maintained until it is half empty. Building
-/// them costs O(log sessions) for each session that was created while they were not maintained.
+/// The sorted sets are built when the shard is full, and maintained until it is half empty.
+/// Building them costs O(log sessions) for each session that was created while they were not
+/// maintained.
 ///
-/// A request changes the orders only if its session's size changes, or the session's age passes the
-/// eviction threshold. The order by last use is updated lazily: an outdated timestamp is corrected
-/// only when it would make the session look stale.
+/// A request changes the sets only if its session's size changes, or the session's age passes the
+/// eviction threshold. The set that is sorted by last use is updated lazily: an outdated timestamp
+/// is corrected only when it would make the session look stale.
 #[derive(Clone, Debug)]
 pub(super) struct EvictionOrder {
     threshold_ms: i64,
-    orders: Option<Orders>,
+    sorted_sessions: Option<SortedSessions>,
 }
 
 #[derive(Clone, Debug, Default)]
-struct Orders {
+struct SortedSessions {
     by_last_used: BTreeSet<(Monotonic, i32)>,
     /// The sessions that any new session may evict.
-    evictable_by_all: BTreeSet<EvictionRank>,
+    evictable_by_all: BTreeSet<PriorityKey>,
     /// The sessions that a new privileged session may evict.
-    evictable_by_privileged: BTreeSet<EvictionRank>,
+    evictable_by_privileged: BTreeSet<PriorityKey>,
 }
 
-/// A session's sort keys in the eviction orders. Valid while the orders are maintained.
+/// A session's sort keys in [`SortedSessions`]. Valid while the sorted sets are maintained.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct EvictionKey {
-    /// The session's timestamp in the order by last use.
-    used: Monotonic,
+    /// The session's timestamp in `by_last_used`. It may be older than the actual last use.
+    last_used: Monotonic,
     size: u32,
     /// Whether the session's age exceeded the eviction threshold at its last use.
-    is_old: bool,
+    is_age_over_threshold: bool,
     is_privileged: bool,
 }
 
@@ -140,27 +141,27 @@ pub(super) struct EvictionPriority {
 
 impl EvictionOrder {
     pub(super) const fn new(threshold_ms: i64) -> Self {
-        Self { threshold_ms, orders: None }
+        Self { threshold_ms, sorted_sessions: None }
     }
 
     pub(super) const fn is_enabled(&self) -> bool {
-        self.orders.is_some()
+        self.sorted_sessions.is_some()
     }
 
-    /// Builds the orders, and maintains them from now on.
+    /// Builds the sorted sets, and maintains them from now on.
     pub(super) fn enable<'a>(
         &mut self,
         sessions: impl Iterator<Item = (i32, &'a mut EvictionKey, EvictionPriority)>,
     ) {
-        self.orders = Some(Orders::default());
+        self.sorted_sessions = Some(SortedSessions::default());
         for (id, eviction_key, priority) in sessions {
             self.insert(id, eviction_key, priority);
         }
     }
 
-    /// Drops the orders.
+    /// Drops the sorted sets.
     pub(super) fn disable(&mut self) {
-        self.orders = None;
+        self.sorted_sessions = None;
     }
 
     /// Whether the two times are further apart than the threshold.
@@ -168,33 +169,36 @@ impl EvictionOrder {
         now.millis_since(since) > self.threshold_ms
     }
 
-    /// Adds a session, if the orders are maintained.
+    /// Adds a session, if the sorted sets are maintained.
     pub(super) fn insert(
         &mut self,
         id: i32,
         eviction_key: &mut EvictionKey,
         priority: EvictionPriority,
     ) {
-        let EvictionPriority { is_privileged, size, created, last_used: used } = priority;
-        let is_old = self.exceeds_threshold(created, used);
-        if let Some(orders) = &mut self.orders {
-            *eviction_key = EvictionKey { used, size, is_old, is_privileged };
-            orders.insert(id, *eviction_key);
+        let EvictionPriority { is_privileged, size, created, last_used } = priority;
+        let is_age_over_threshold = self.exceeds_threshold(created, last_used);
+        if let Some(sorted_sessions) = &mut self.sorted_sessions {
+            *eviction_key = EvictionKey { last_used, size, is_age_over_threshold, is_privileged };
+            sorted_sessions.insert(id, *eviction_key);
         }
     }
 
-    /// Records a use of the session, if the orders are maintained. A session's age is evaluated
-    /// only when it is used.
+    /// Records a use of the session, if the sorted sets are maintained. A session's age is
+    /// evaluated only when it is used.
     pub(super) fn touch(
         &mut self,
         id: i32,
         eviction_key: &mut EvictionKey,
         priority: EvictionPriority,
     ) {
-        let is_old = self.exceeds_threshold(priority.created, priority.last_used);
+        let is_age_over_threshold = self.exceeds_threshold(priority.created, priority.last_used);
         // If the clock went backwards, the stored time would be later than the last use.
-        let clock_went_back = priority.last_used < eviction_key.used;
-        if clock_went_back || priority.size != eviction_key.size || is_old != eviction_key.is_old {
+        let clock_went_back = priority.last_used < eviction_key.last_used;
+        if clock_went_back
+            || priority.size != eviction_key.size
+            || is_age_over_threshold != eviction_key.is_age_over_threshold
+        {
             self.remove(id, *eviction_key);
             self.insert(id, eviction_key, priority);
         }
@@ -202,8 +206,8 @@ impl EvictionOrder {
 
     /// Removes a session.
     pub(super) fn remove(&mut self, id: i32, eviction_key: EvictionKey) {
-        if let Some(orders) = &mut self.orders {
-            orders.remove(id, eviction_key);
+        if let Some(sorted_sessions) = &mut self.sorted_sessions {
+            sorted_sessions.remove(id, eviction_key);
         }
     }
 
@@ -211,34 +215,37 @@ impl EvictionOrder {
     /// session was used after that timestamp, call [`update_last_used`](Self::update_last_used) and
     /// retry.
     pub(super) fn stale_candidate(&self, now: Monotonic) -> Option<(Monotonic, i32)> {
-        let &(used, id) = self.orders.as_ref()?.by_last_used.first()?;
-        self.exceeds_threshold(used, now).then_some((used, id))
+        let &(last_used, id) = self.sorted_sessions.as_ref()?.by_last_used.first()?;
+        self.exceeds_threshold(last_used, now).then_some((last_used, id))
     }
 
-    /// Updates a session's timestamp in the order by last use.
+    /// Updates a session's timestamp in `by_last_used`.
     pub(super) fn update_last_used(
         &mut self,
         id: i32,
         eviction_key: &mut EvictionKey,
         last_used: Monotonic,
     ) {
-        if let Some(orders) = &mut self.orders {
-            orders.by_last_used.remove(&(eviction_key.used, id));
-            orders.by_last_used.insert((last_used, id));
+        if let Some(sorted_sessions) = &mut self.sorted_sessions {
+            sorted_sessions.by_last_used.remove(&(eviction_key.last_used, id));
+            sorted_sessions.by_last_used.insert((last_used, id));
         }
-        eviction_key.used = last_used;
+        eviction_key.last_used = last_used;
     }
 
-    /// Selects the session to evict for a new session with this privilege and size, if no session
-    /// is stale.
+    /// Selects the session to evict for a new session with this privilege (follower or consumer)
+    /// and partition count, if no session is stale.
     pub(super) fn victim_by_priority(
         &self,
         is_privileged: bool,
         size: u32,
     ) -> Option<(i32, EvictionReason)> {
-        let orders = self.orders.as_ref()?;
-        let order =
-            if is_privileged { &orders.evictable_by_privileged } else { &orders.evictable_by_all };
+        let sorted_sessions = self.sorted_sessions.as_ref()?;
+        let order = if is_privileged {
+            &sorted_sessions.evictable_by_privileged
+        } else {
+            &sorted_sessions.evictable_by_all
+        };
         let &(victim_is_privileged, victim_size, id) = order.first()?;
         // Session ids are positive, so a session of equal privilege and size is not evicted.
         if (is_privileged, size, 0) < (victim_is_privileged, victim_size, id) {
@@ -253,24 +260,24 @@ impl EvictionOrder {
     }
 }
 
-impl Orders {
+impl SortedSessions {
     fn insert(&mut self, id: i32, eviction_key: EvictionKey) {
-        self.by_last_used.insert((eviction_key.used, id));
-        let rank = (eviction_key.is_privileged, eviction_key.size, id);
-        if !eviction_key.is_privileged || eviction_key.is_old {
-            self.evictable_by_privileged.insert(rank);
+        self.by_last_used.insert((eviction_key.last_used, id));
+        let priority_key = (eviction_key.is_privileged, eviction_key.size, id);
+        if !eviction_key.is_privileged || eviction_key.is_age_over_threshold {
+            self.evictable_by_privileged.insert(priority_key);
         }
-        if eviction_key.is_old {
-            self.evictable_by_all.insert(rank);
+        if eviction_key.is_age_over_threshold {
+            self.evictable_by_all.insert(priority_key);
         }
     }
 
     fn remove(&mut self, id: i32, eviction_key: EvictionKey) {
-        self.by_last_used.remove(&(eviction_key.used, id));
-        let rank = (eviction_key.is_privileged, eviction_key.size, id);
-        self.evictable_by_privileged.remove(&rank);
-        if eviction_key.is_old {
-            self.evictable_by_all.remove(&rank);
+        self.by_last_used.remove(&(eviction_key.last_used, id));
+        let priority_key = (eviction_key.is_privileged, eviction_key.size, id);
+        self.evictable_by_privileged.remove(&priority_key);
+        if eviction_key.is_age_over_threshold {
+            self.evictable_by_all.remove(&priority_key);
         }
     }
 }

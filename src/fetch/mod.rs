@@ -23,7 +23,7 @@
 //! | context | a fetch between its request and its response: [`FetchContext`] |
 //! | visit | the iteration over the partitions that the host reads for a fetch: Kafka's `foreachPartition` |
 //! | report | the values that a response contains for a partition; the session stores the high watermark and log start offset |
-//! | mark | a call by which the host reports that a partition has changed |
+//! | mark | a call by which the host reports that a partition has changed, which makes the partition dirty: the next fetch reads it |
 //!
 //! # A fetch
 //!
@@ -85,7 +85,7 @@
 //! complete. Partitions that returned records move to the end of the session, in that order.
 //!
 //! A delayed fetch reads the logs again when it is woken. With change tracking (see below) it also
-//! calls `visit` again, and uses the result of the last call. Otherwise the first visit is enough.
+//! calls `visit` again, and uses the result of the last call. Otherwise the first call is enough.
 //!
 //! A broker with quotas gets the [size](FetchCache::response_size) of the response before the third
 //! step. If that size exceeds the quota, the broker [throttles](FetchCache::throttle) the fetch
@@ -114,9 +114,9 @@
 //!
 //! # Change tracking
 //!
-//! By default a fetch visits every partition of its session, though most are unchanged. With
+//! By default a fetch reads every partition of its session, though most are unchanged. With
 //! [`ChangeTracking::On`] the host marks the partitions that change ([`FetchCache::mark`]), and a
-//! fetch visits only the partitions that may have changed. The responses are the same as without
+//! fetch reads only the partitions that may have changed. The responses are the same as without
 //! change tracking, including the order of their partitions.
 //!
 //! | event on a partition | [`Change`] to mark | affects followers | affects consumers |
@@ -132,17 +132,18 @@
 //! | an input of the replica selector changed | `ReplicaSelection` | no | yes |
 //! | ACLs changed, or anything else that the reads of a session depend on | [`FetchCache::mark_all`], or another [`Profile`] | yes | yes |
 //!
-//! The cache itself marks the partitions that a request lists. It keeps visiting a partition while
-//! its reads return data, withhold data ([`PartitionRead::with_revisit`]), fail, or have a
-//! preferred read replica or a diverging epoch. It also revisits the partitions of a fetch that
-//! reported nothing because it was throttled, dropped, or superseded by the next request.
+//! The cache itself marks the partitions that a request lists. It keeps a partition dirty while its
+//! reads return data, withhold data ([`PartitionRead::with_revisit`]), fail, or have a preferred
+//! read replica or a diverging epoch. It also re-reads the partitions of a fetch that reported
+//! nothing because it was throttled, dropped, or superseded by the next request.
 
 mod cache;
+mod change_tracking;
 mod config;
 mod context;
+mod dirty_list;
 mod eviction;
 mod fetcher;
-mod marks;
 mod order;
 mod read;
 mod request;
@@ -152,9 +153,9 @@ mod shards;
 mod state;
 mod table;
 mod topics;
-mod tracking;
 
 pub use cache::{CacheStats, FetchCache};
+pub use change_tracking::{Change, Marked};
 pub use config::{CacheConfig, ChangeTracking, ConfigError};
 pub use context::{ContextKind, FetchContext, FetchPartition, SlotFinder, Visit};
 pub use fetcher::{
@@ -162,7 +163,6 @@ pub use fetcher::{
     ForgottenPartitions, LeakedSession, Mismatch, PlannedPartitions, PlannedTopic, ResponseHead,
     ResponseVerdict, RestoreError, SessionPartition, WishList,
 };
-pub use marks::{Change, Marked};
 pub use read::{
     Evicted, EvictionReason, FetchAnswer, PartitionRead, ResponseTopic, Slot, response_topics,
 };

@@ -1,4 +1,5 @@
-//! The order of a session's partitions.
+//! The order in which a session's partitions are fetched. A partition is identified by its slot,
+//! which is its index in the session's partition table.
 
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -11,18 +12,18 @@ use super::table::{NIL, as_u32};
 /// Partitions are removed anywhere and appended at the end. Partitions that are served round-robin
 /// are removed from the front, where holes cost nothing.
 #[derive(Clone, Debug)]
-pub(super) struct Order {
+pub(super) struct PartitionOrder {
     slots: Vec<u32>,
     /// The number of holes before the first slot.
     leading_holes: usize,
-    /// The position of the first element. Positions wrap around.
+    /// The position of `slots[0]`. Positions wrap around.
     first_position: u32,
 }
 
 /// The number of holes that is tolerated regardless of the number of slots.
 const TOLERATED_HOLES: usize = 16;
 
-impl Order {
+impl PartitionOrder {
     pub(super) fn with_capacity(slots: usize) -> Self {
         Self { slots: Vec::with_capacity(slots), leading_holes: 0, first_position: 0 }
     }
@@ -40,7 +41,7 @@ impl Order {
     /// Appends a slot. Returns its position.
     #[inline]
     pub(super) fn push(&mut self, slot: Slot) -> u32 {
-        let position = self.end();
+        let position = self.next_position();
         self.slots.push(slot.0);
         position
     }
@@ -52,23 +53,23 @@ impl Order {
 
     /// The position of the next slot that is appended.
     #[inline]
-    pub(super) const fn end(&self) -> u32 {
+    pub(super) const fn next_position(&self) -> u32 {
         self.first_position.wrapping_add(as_u32(self.slots.len()))
     }
 
     /// How far from the front a position is, counting holes.
     #[inline]
-    pub(super) const fn rank(&self, position: u32) -> u32 {
+    pub(super) const fn distance_from_front(&self, position: u32) -> u32 {
         position.wrapping_sub(self.first_position)
     }
 
     /// Leaves a hole at a position.
     #[inline]
     pub(super) fn remove(&mut self, position: u32) {
-        let rank = self.rank(position) as usize;
-        if rank == self.leading_holes {
+        let distance = self.distance_from_front(position) as usize;
+        if distance == self.leading_holes {
             self.leading_holes += 1;
-        } else if let Some(slot) = self.slots.get_mut(rank) {
+        } else if let Some(slot) = self.slots.get_mut(distance) {
             *slot = NIL;
             return;
         }
@@ -130,7 +131,7 @@ mod tests {
             first_position: u32,
             operations in proptest::collection::vec((0_u8..8, any::<usize>()), 1..200),
         ) {
-            let mut order = Order { slots: Vec::new(), leading_holes: 0, first_position };
+            let mut order = PartitionOrder { slots: Vec::new(), leading_holes: 0, first_position };
             let mut positions = BTreeMap::new();
             let mut model: Vec<u32> = Vec::new();
             for (next, (operation, choice)) in (0_u32..).zip(operations) {
@@ -138,8 +139,8 @@ mod tests {
                 match (operation, at) {
                     (0..3, _) => {
                         model.push(next);
-                        prop_assert_eq!(order.end(), order.push(Slot(next)));
-                        positions.insert(next, order.end().wrapping_sub(1));
+                        prop_assert_eq!(order.next_position(), order.push(Slot(next)));
+                        positions.insert(next, order.next_position().wrapping_sub(1));
                     }
                     (3..5, Some(at)) => {
                         order.remove(positions.remove(&model.remove(at)).unwrap());
@@ -159,7 +160,7 @@ mod tests {
                 }
                 let slots: Vec<u32> = order.iter().map(|slot| slot.0).collect();
                 prop_assert_eq!(&slots, &model);
-                prop_assert!(model.is_sorted_by_key(|slot| order.rank(positions[slot])));
+                prop_assert!(model.is_sorted_by_key(|slot| order.distance_from_front(positions[slot])));
             }
         }
     }

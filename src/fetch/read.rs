@@ -111,7 +111,8 @@ impl PartitionRead {
         self.with_flag(ABORTED_TRANSACTIONS)
     }
 
-    /// Makes the session's next request visit the partition even if it is not marked.
+    /// Makes the session's next request read the partition even if the host does not mark it as
+    /// changed.
     ///
     /// Needed if the read withheld data (because of a size limit, a quota or tiered storage), and
     /// for a follower that is not in the ISR.
@@ -130,7 +131,7 @@ impl PartitionRead {
     }
 
     /// Whether the fetcher is redirected: to a preferred read replica, or to a diverging epoch.
-    pub(super) const fn redirects(&self) -> bool {
+    pub(super) const fn redirects_fetcher(&self) -> bool {
         self.has_flag(PREFERRED_REPLICA | DIVERGING_EPOCH)
     }
 
@@ -189,7 +190,8 @@ impl PartitionRead {
         self.has_flag(SNAPSHOT_ID)
     }
 
-    /// Whether the session's next request visits the partition even if nothing marks it.
+    /// Whether the session's next request reads the partition even if the host does not mark it as
+    /// changed.
     pub const fn is_revisited(&self) -> bool {
         self.has_flag(REVISIT)
     }

@@ -107,7 +107,7 @@ pub struct FetchParams {
 }
 
 impl FetchParams {
-    /// The parameters of a consumer that reads from `fetch_offset` on and sends no epochs.
+    /// The parameters of a consumer that reads from `fetch_offset` on and sends no leader epochs.
     pub const fn new(fetch_offset: i64, max_bytes: i32) -> Self {
         Self {
             fetch_offset,
@@ -155,8 +155,7 @@ pub struct ForgottenTopic<'a> {
 
 /// The request-level settings that affect reads, in addition to each partition's parameters.
 ///
-/// If a request's profile differs from the profile of the session's previous request, all
-/// partitions are visited.
+/// If these settings differ from those of the session's previous request, all partitions are read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[allow(clippy::exhaustive_structs, reason = "constructed by hosts")]

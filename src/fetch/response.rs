@@ -61,7 +61,7 @@ fn must_respond(reported: Reported, read: &PartitionRead) -> bool {
     offsets_changed(reported, read)
         || read.error() != ErrorCode::None
         || read.records_size() > 0
-        || read.redirects()
+        || read.redirects_fetcher()
 }
 
 #[inline]
@@ -70,7 +70,7 @@ const fn offsets_changed(reported: Reported, read: &PartitionRead) -> bool {
         || reported.log_start_offset != read.log_start_offset()
 }
 
-/// Why the session's next fetch has to revisit a partition after a response. Unrelated to log
+/// Why the session's next fetch has to re-read a partition after a response. Unrelated to log
 /// retention.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
@@ -87,8 +87,8 @@ pub enum Retention {
     Untold,
 }
 
-/// Returns why the next fetch has to visit a partition even if it is not marked. `reported` holds
-/// the partition's reported offsets after the response to `read`.
+/// Returns why the next fetch has to read a partition even if the host does not mark it as changed.
+/// `reported` holds the partition's reported offsets after the response to `read`.
 ///
 /// `None` means that another read would find nothing to report unless the partition changes.
 #[inline]
@@ -97,7 +97,7 @@ pub fn retention(reported: Reported, read: &PartitionRead) -> Option<Retention> 
         Some(Retention::Data)
     } else if read.error() != ErrorCode::None {
         Some(Retention::Error)
-    } else if read.redirects() {
+    } else if read.redirects_fetcher() {
         Some(Retention::Redirect)
     } else if offsets_changed(reported, read) {
         Some(Retention::Untold)
@@ -109,19 +109,19 @@ pub fn retention(reported: Reported, read: &PartitionRead) -> Option<Retention> 
 impl PartitionTable {
     /// Decides which of the reads an incremental response includes, and stores the reported
     /// offsets. Partitions that return records move to the end of the order. `on_entry` is then
-    /// called with each read's entry, even if the entry is free.
+    /// called with each read's entry, even if the entry is on the free list.
     ///
     /// Returns how many partitions are included although they are unchanged. Amortised O(reads).
     #[inline]
-    pub(super) fn report(
+    pub(super) fn apply_reads(
         &mut self,
         reads: &mut [PartitionRead],
         mut on_entry: impl FnMut(&mut Entry, &PartitionRead),
     ) -> usize {
         // Partitions that return records in every fetch are already contiguous at the end of the
         // order, in the order of the reads, and need not move.
-        let end = self.order.end();
-        let (mut contiguous_runs, mut run_end, mut repeated_count) = (0_usize, end, 0);
+        let order_end = self.order.next_position();
+        let (mut contiguous_runs, mut run_end, mut repeated_count) = (0_usize, order_end, 0);
         for read in &mut *reads {
             read.set_included(false);
             let Some(entry) = self.entries.get_mut(read.slot().as_usize()) else { continue };
@@ -138,16 +138,16 @@ impl PartitionTable {
             }
             on_entry(entry, read);
         }
-        if contiguous_runs > 1 || run_end != end {
+        if contiguous_runs > 1 || run_end != order_end {
             self.move_to_end(reads);
         }
         repeated_count
     }
 
-    /// [`report`](Self::report) without change tracking.
+    /// [`apply_reads`](Self::apply_reads) without change tracking.
     #[inline(never)]
-    pub(super) fn report_untracked(&mut self, reads: &mut [PartitionRead]) -> usize {
-        self.report(reads, |_, _| {})
+    pub(super) fn apply_reads_untracked(&mut self, reads: &mut [PartitionRead]) -> usize {
+        self.apply_reads(reads, |_, _| {})
     }
 
     /// Moves partitions that returned records to the end of the order, in the order of the reads.
@@ -165,7 +165,7 @@ impl PartitionTable {
 
     /// Prepares the table for a new session: keeps the partitions that were read, in the order of
     /// the reads, and stores their reported offsets. The response includes all of these partitions.
-    pub(super) fn report_all(&mut self, reads: &mut [PartitionRead]) {
+    pub(super) fn apply_full_fetch_reads(&mut self, reads: &mut [PartitionRead]) {
         let mut ordered_slots = self.order.as_slice().iter();
         let mut is_in_order = true;
         for read in &mut *reads {
@@ -203,7 +203,7 @@ impl PartitionTable {
 
 /// The first flexible version: lengths are varints and structs end with tagged fields.
 const FIRST_FLEXIBLE_VERSION: i16 = 12;
-/// From this version on responses have the same fields.
+/// From this version on, the fields that count towards a response's size are the same.
 const LAST_LAYOUT_VERSION: i16 = FIRST_VERSION_WITH_TOPIC_IDS;
 
 /// The size in bytes of each part of a response, in one version of the Fetch API.

@@ -3,14 +3,14 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
+use super::change_tracking::WatchIndex;
 use super::context::{NewSession, PendingFetch, Visit};
+use super::dirty_list::DirtyList;
 use super::eviction::{EvictionKey, EvictionPriority};
-use super::marks::WatchIndex;
 use super::read::{PartitionRead, Slot};
 use super::request::{FetchMetadata, FetchRequest, FetcherKind, Profile};
 use super::state::SessionState;
 use super::table::{PartitionTable, TableDelta, as_u32};
-use super::tracking::VisitList;
 use crate::metadata::TopicNames;
 use crate::slab::Slab;
 use crate::time::Monotonic;
@@ -33,7 +33,7 @@ pub(super) struct Session {
     /// The number of partitions at the last use.
     pub(super) cached_size: u32,
     pub(super) last_used: Monotonic,
-    /// The profile of the last request.
+    /// The request-level settings of the last request, such as the isolation level.
     pub(super) profile: Profile,
     /// Whether the last request came from a consumer or a follower. Any client that knows the
     /// session id may use the session.
@@ -41,8 +41,8 @@ pub(super) struct Session {
     pub(super) uses_topic_ids: bool,
     /// Whether there may be unresolved topics.
     pub(super) has_unresolved_topics: bool,
-    /// The partitions that the next fetch visits. `None` without change tracking.
-    pub(super) visits: Option<VisitList>,
+    /// The partitions that the next fetch has to read. `None` without change tracking.
+    pub(super) dirty_list: Option<DirtyList>,
     pub(super) table: Box<PartitionTable>,
     /// Whether a consumer or a follower created the session. A follower's session is privileged.
     pub(super) fetcher: FetcherKind,
@@ -57,7 +57,7 @@ impl Session {
     pub(super) fn new(
         id: i32,
         new_session: NewSession,
-        visits: Option<VisitList>,
+        dirty_list: Option<DirtyList>,
         now: Monotonic,
     ) -> Self {
         let NewSession { table, fetcher, profile, principal } = new_session;
@@ -73,8 +73,8 @@ impl Session {
             last_fetcher: fetcher,
             uses_topic_ids: table.topics.uses_ids,
             has_unresolved_topics: table.topics.has_unresolved(),
-            bytes: Self::bytes(&table, visits.is_some()),
-            visits,
+            bytes: Self::bytes(&table, dirty_list.is_some()),
+            dirty_list,
             table,
             fetcher,
             principal,
@@ -89,7 +89,7 @@ impl Session {
         let mut bytes =
             2 * size_of::<Option<Self>>() + SessionIds::BYTES_PER_SESSION + table.bytes();
         if tracks_changes {
-            bytes += VisitList::bytes(table)
+            bytes += DirtyList::bytes(table)
                 + table.topics.as_slice().len() * WatchIndex::BYTES_PER_TOPIC;
         }
         bytes as u64
@@ -106,10 +106,10 @@ impl Session {
         self.table.remove_all(request, delta);
         self.table.remove_holes();
         self.has_unresolved_topics = self.table.topics.has_unresolved();
-        if let Some(visits) = &mut self.visits {
+        if let Some(dirty_list) = &mut self.dirty_list {
             for slot in delta.added_slots.iter().chain(&delta.updated_slots).copied().map(Slot) {
                 if let Some(entry) = self.table.entry_mut(slot) {
-                    visits.mark(slot, entry);
+                    dirty_list.mark(slot, entry);
                 }
             }
         }
@@ -125,8 +125,8 @@ impl Session {
         if (self.last_fetcher, self.profile) != (request.fetcher, request.profile) {
             self.last_fetcher = request.fetcher;
             self.profile = request.profile;
-            if let Some(visits) = &mut self.visits {
-                visits.mark_all();
+            if let Some(dirty_list) = &mut self.dirty_list {
+                dirty_list.mark_all();
             }
         }
         PendingFetch { key: self.key, generation: self.generation, session_id, epoch }
@@ -141,7 +141,7 @@ impl Session {
     /// Whether this request waits for its response. False if a later request was accepted, or if
     /// the request began in another cache, whose state this cache imported.
     #[inline]
-    const fn awaits(&self, pending: &PendingFetch) -> bool {
+    const fn is_pending(&self, pending: &PendingFetch) -> bool {
         self.pending_epoch == pending.epoch
             && self.id == pending.session_id
             && self.generation == pending.generation
@@ -158,30 +158,35 @@ impl Session {
         EvictionPriority { is_privileged, size, created, last_used }
     }
 
-    /// The partitions that the accepted request visits. `mark_all_count` is the number of calls to
-    /// `FetchCache::mark_all`.
+    /// Returns the partitions to read for the accepted request. `mark_all_count` is the number of
+    /// calls to `FetchCache::mark_all`.
     #[inline]
     pub(super) fn visit(&mut self, mark_all_count: u64) -> Visit<'_> {
-        match &mut self.visits {
-            Some(visits) => visits.visit(&mut self.table, self.last_used, mark_all_count),
+        match &mut self.dirty_list {
+            Some(dirty_list) => dirty_list.visit(&mut self.table, self.last_used, mark_all_count),
             None => Visit::all(&self.table),
         }
     }
 
-    /// Finishes the pending request with a response to these reads: see [`PartitionTable::report`].
+    /// Finishes the pending request with a response to these reads: see
+    /// [`PartitionTable::apply_reads`].
     #[inline]
-    pub(super) fn report(&mut self, reads: &mut [PartitionRead], mark_all_count: u64) -> usize {
+    pub(super) fn apply_reads(
+        &mut self,
+        reads: &mut [PartitionRead],
+        mark_all_count: u64,
+    ) -> usize {
         self.pending_epoch = 0;
-        match &mut self.visits {
-            None => self.table.report_untracked(reads),
-            Some(visits) if reads.is_empty() && !visits.is_full_visit(mark_all_count) => 0,
-            Some(visits) => visits.report(&mut self.table, reads, mark_all_count),
+        match &mut self.dirty_list {
+            None => self.table.apply_reads_untracked(reads),
+            Some(dirty_list) if reads.is_empty() && !dirty_list.is_full_visit(mark_all_count) => 0,
+            Some(dirty_list) => dirty_list.apply_reads(&mut self.table, reads, mark_all_count),
         }
     }
 
     /// Exports the session's state.
     pub(super) fn export(&self, mark_all_count: u64) -> SessionState {
-        let visits = self.visits.as_ref();
+        let dirty_list = self.dirty_list.as_ref();
         SessionState {
             id: self.id,
             epoch: self.epoch,
@@ -192,8 +197,9 @@ impl Session {
             profile: self.profile,
             created: self.created,
             last_used: self.last_used,
-            visits_all: visits.is_none_or(|visits| visits.is_full_visit(mark_all_count)),
-            quiet_at: visits.and_then(VisitList::last_skipped_at),
+            visits_all: dirty_list
+                .is_none_or(|dirty_list| dirty_list.is_full_visit(mark_all_count)),
+            quiet_at: dirty_list.and_then(DirtyList::last_skipped_at),
             partitions: self.table.export().collect(),
         }
     }
@@ -202,7 +208,7 @@ impl Session {
 /// Sessions, found by id or by key.
 #[derive(Debug, Default)]
 pub(super) struct Sessions {
-    all: Slab<Session>,
+    slab: Slab<Session>,
     ids: SessionIds,
     /// The generation of the next session.
     next_generation: u32,
@@ -217,42 +223,42 @@ impl Sessions {
 
     #[inline]
     pub(super) fn get(&self, key: u32) -> Option<&Session> {
-        self.all.get(key)
+        self.slab.get(key)
     }
 
     #[inline]
     pub(super) fn get_mut(&mut self, key: u32) -> Option<&mut Session> {
-        self.all.get_mut(key)
+        self.slab.get_mut(key)
     }
 
-    /// The session whose request waits for its response.
+    /// Returns the session of this request, if the request still waits for its response.
     #[inline]
-    pub(super) fn awaiting(&self, pending: &PendingFetch) -> Option<&Session> {
-        self.get(pending.key).filter(|session| session.awaits(pending))
+    pub(super) fn get_if_pending(&self, pending: &PendingFetch) -> Option<&Session> {
+        self.get(pending.key).filter(|session| session.is_pending(pending))
     }
 
-    /// The session whose request waits for its response.
+    /// Returns the session of this request, if the request still waits for its response.
     #[inline]
-    pub(super) fn awaiting_mut(&mut self, pending: &PendingFetch) -> Option<&mut Session> {
-        self.get_mut(pending.key).filter(|session| session.awaits(pending))
+    pub(super) fn get_mut_if_pending(&mut self, pending: &PendingFetch) -> Option<&mut Session> {
+        self.get_mut(pending.key).filter(|session| session.is_pending(pending))
     }
 
     /// The sessions, in no order.
     pub(super) fn iter(&self) -> impl Iterator<Item = &Session> {
-        self.all.iter()
+        self.slab.iter()
     }
 
     /// The sessions, in no order.
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Session> {
-        self.all.iter_mut().map(|(_, session)| session)
+        self.slab.iter_mut().map(|(_, session)| session)
     }
 
     /// Inserts a session with an unused id. Returns its key.
     pub(super) fn insert(&mut self, session: Session) -> u32 {
         let id = session.id;
-        let key = self.all.insert(session);
+        let key = self.slab.insert(session);
         self.ids.insert(id, key);
-        if let Some(session) = self.all.get_mut(key) {
+        if let Some(session) = self.slab.get_mut(key) {
             (session.key, session.generation) = (key, self.next_generation);
         }
         self.next_generation = self.next_generation.wrapping_add(1);
@@ -260,7 +266,7 @@ impl Sessions {
     }
 
     pub(super) fn remove(&mut self, key: u32) -> Option<Session> {
-        let session = self.all.remove(key)?;
+        let session = self.slab.remove(key)?;
         self.ids.remove(session.id);
         Some(session)
     }
@@ -272,35 +278,35 @@ impl Sessions {
 /// cache line.
 #[derive(Clone, Debug, Default)]
 pub(super) struct SessionIds {
-    /// Ids with their keys. The id 0, which no session has, stands for a free cell. The length is a
-    /// power of two, or 0.
-    cells: Vec<(i32, u32)>,
+    /// Ids with their keys. The id 0, which no session has, stands for an empty bucket. The length
+    /// is a power of two, or 0.
+    buckets: Vec<(i32, u32)>,
     len: usize,
 }
 
-const FREE_CELL: (i32, u32) = (0, 0);
+const EMPTY_BUCKET: (i32, u32) = (0, 0);
 
 impl SessionIds {
     /// The maximum number of bytes that a session takes in this table.
     pub(super) const BYTES_PER_SESSION: usize = size_of::<(i32, u32)>() * 8 / 3;
 
-    /// The cell where the search for an id starts.
+    /// The bucket where the search for an id starts.
     #[inline]
-    const fn home_cell(id: i32) -> usize {
+    const fn probe_start(id: i32) -> usize {
         // The upper bits of the product depend on all bits of the id.
         let product = (id.cast_unsigned() as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         (product >> 32) as usize
     }
 
-    /// The cell that holds the id, or the free cell where it would be inserted.
+    /// The bucket that holds the id, or the empty bucket where it would be inserted.
     #[inline]
-    fn find_cell(&self, id: i32) -> Option<(usize, (i32, u32))> {
-        let mask = self.cells.len().wrapping_sub(1);
-        let mut index = Self::home_cell(id) & mask;
+    fn find_bucket(&self, id: i32) -> Option<(usize, (i32, u32))> {
+        let mask = self.buckets.len().wrapping_sub(1);
+        let mut index = Self::probe_start(id) & mask;
         loop {
-            let &cell = self.cells.get(index)?;
-            if cell.0 == id || cell == FREE_CELL {
-                return Some((index, cell));
+            let &bucket = self.buckets.get(index)?;
+            if bucket.0 == id || bucket == EMPTY_BUCKET {
+                return Some((index, bucket));
             }
             index = (index + 1) & mask;
         }
@@ -308,58 +314,59 @@ impl SessionIds {
 
     #[inline]
     pub(super) fn find(&self, id: i32) -> Option<u32> {
-        let (_, (found, key)) = self.find_cell(id)?;
+        let (_, (found, key)) = self.find_bucket(id)?;
         (found == id && id != 0).then_some(key)
     }
 
     /// Inserts an id, which must be absent.
     pub(super) fn insert(&mut self, id: i32, key: u32) {
         self.len += 1;
-        if 4 * self.len > 3 * self.cells.len() {
+        if 4 * self.len > 3 * self.buckets.len() {
             self.grow();
         }
-        if let Some((index, _)) = self.find_cell(id) {
+        if let Some((index, _)) = self.find_bucket(id) {
             self.set(index, (id, key));
         }
     }
 
-    fn set(&mut self, index: usize, cell: (i32, u32)) {
-        if let Some(it) = self.cells.get_mut(index) {
-            *it = cell;
+    fn set(&mut self, index: usize, bucket: (i32, u32)) {
+        if let Some(it) = self.buckets.get_mut(index) {
+            *it = bucket;
         }
     }
 
     fn grow(&mut self) {
-        let size = (2 * self.cells.len()).max(8);
-        for cell in core::mem::replace(&mut self.cells, alloc::vec![FREE_CELL; size]) {
-            if cell != FREE_CELL
-                && let Some((index, _)) = self.find_cell(cell.0)
+        let size = (2 * self.buckets.len()).max(8);
+        for bucket in core::mem::replace(&mut self.buckets, alloc::vec![EMPTY_BUCKET; size]) {
+            if bucket != EMPTY_BUCKET
+                && let Some((index, _)) = self.find_bucket(bucket.0)
             {
-                self.set(index, cell);
+                self.set(index, bucket);
             }
         }
     }
 
     /// Removes an id, which must be present.
     pub(super) fn remove(&mut self, id: i32) {
-        let Some((mut free_index, _)) = self.find_cell(id) else { return };
+        let Some((mut free_index, _)) = self.find_bucket(id) else { return };
         self.len -= 1;
-        let mask = self.cells.len().wrapping_sub(1);
+        let mask = self.buckets.len().wrapping_sub(1);
         let mut index = free_index;
         loop {
             index = (index + 1) & mask;
-            let Some(&cell) = self.cells.get(index).filter(|&&cell| cell != FREE_CELL) else {
+            let Some(&bucket) = self.buckets.get(index).filter(|&&bucket| bucket != EMPTY_BUCKET)
+            else {
                 break;
             };
-            // Backward shift: the id moves to the free cell unless its probing starts after that
-            // cell.
-            let start = Self::home_cell(cell.0) & mask;
+            // Backward shift: the id moves to the empty bucket unless its probing starts after that
+            // bucket.
+            let start = Self::probe_start(bucket.0) & mask;
             if index.wrapping_sub(start) & mask >= index.wrapping_sub(free_index) & mask {
-                self.set(free_index, cell);
+                self.set(free_index, bucket);
                 free_index = index;
             }
         }
-        self.set(free_index, FREE_CELL);
+        self.set(free_index, EMPTY_BUCKET);
     }
 }
 
@@ -389,7 +396,7 @@ mod tests {
                     prop_assert_eq!(ids.find(id), model.get(&id).copied());
                 }
                 prop_assert_eq!(ids.len, model.len());
-                prop_assert!(ids.cells.len() > model.len() || model.is_empty());
+                prop_assert!(ids.buckets.len() > model.len() || model.is_empty());
             }
         }
     }

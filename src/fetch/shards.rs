@@ -11,12 +11,12 @@ use tracing::debug;
 use super::cache::FetchCache;
 use super::config::{CacheConfig, Limits};
 use super::context::{NewSession, PendingFetch};
+use super::dirty_list::DirtyList;
 use super::eviction::EvictionOrder;
 use super::read::{EvictionReason, FetchAnswer, PartitionRead};
 use super::request::FetchMetadata;
 use super::session::Session;
 use super::table::PartitionTable;
-use super::tracking::VisitList;
 use crate::error_code::ErrorCode;
 use crate::random::Random;
 use crate::time::Monotonic;
@@ -29,7 +29,7 @@ use crate::time::Monotonic;
 pub struct ShardRouter {
     shards: u32,
     /// The number of session ids per shard.
-    range: u32,
+    ids_per_shard: u32,
     counter: i32,
 }
 
@@ -41,19 +41,21 @@ impl ShardRouter {
 
     /// The first session goes to shard `counter` modulo `shards`, which must not be 0.
     pub(super) const fn new(shards: u32, counter: i32) -> Self {
-        Self { shards, range: i32::MAX.cast_unsigned() / shards, counter }
+        Self { shards, ids_per_shard: i32::MAX.cast_unsigned() / shards, counter }
     }
 
     /// The session id range of each shard.
     fn ranges(&self) -> impl Iterator<Item = Range<i32>> + use<> {
-        let first = |shard: u32, range: u32| (shard * range).cast_signed();
-        let range = self.range;
-        (0..self.shards).map(move |shard| first(shard, range).max(1)..first(shard + 1, range))
+        let first_id = |shard: u32, ids_per_shard: u32| (shard * ids_per_shard).cast_signed();
+        let ids_per_shard = self.ids_per_shard;
+        (0..self.shards).map(move |shard| {
+            first_id(shard, ids_per_shard).max(1)..first_id(shard + 1, ids_per_shard)
+        })
     }
 
     /// The shard that issues this id. `None` if no shard does.
     pub fn shard_of(&self, session_id: i32) -> Option<usize> {
-        let shard = session_id.cast_unsigned().checked_div(self.range)?;
+        let shard = session_id.cast_unsigned().checked_div(self.ids_per_shard)?;
         (session_id > 0 && shard < self.shards).then_some(shard as usize)
     }
 
@@ -76,15 +78,15 @@ impl ShardRouter {
 pub(super) struct Shard {
     pub(super) ids: Range<i32>,
     /// The number of sessions.
-    pub(super) sessions: usize,
-    pub(super) order: EvictionOrder,
+    pub(super) session_count: usize,
+    pub(super) eviction_order: EvictionOrder,
     detached: DetachedSessions,
 }
 
 /// The shards of a cache: all shards, or only one for a cache from `FetchCache::of_shard`.
 #[derive(Debug)]
 pub(super) struct Shards {
-    pub(super) all: Vec<Shard>,
+    pub(super) by_index: Vec<Shard>,
     /// The index of the first shard.
     first_index: usize,
     pub(super) router: ShardRouter,
@@ -95,14 +97,14 @@ pub(super) struct Shards {
 impl Shards {
     pub(super) fn new(config: &CacheConfig) -> Self {
         let router = ShardRouter::of_config(config);
-        let new = |ids| Shard {
+        let new_shard = |ids| Shard {
             ids,
-            sessions: 0,
-            order: EvictionOrder::new(config.eviction_ms),
+            session_count: 0,
+            eviction_order: EvictionOrder::new(config.eviction_ms),
             detached: DetachedSessions::new(&config.limits),
         };
         Self {
-            all: router.ranges().map(new).collect(),
+            by_index: router.ranges().map(new_shard).collect(),
             first_index: 0,
             router,
             has_eviction_order: false,
@@ -111,15 +113,15 @@ impl Shards {
 
     /// Drops all shards except `shard`. Returns `None` if there is no such shard.
     pub(super) fn retain_only(&mut self, shard: usize) -> Option<()> {
-        let only = self.all.drain(..).nth(shard)?;
-        self.all.push(only);
+        let only = self.by_index.drain(..).nth(shard)?;
+        self.by_index.push(only);
         self.first_index = shard;
         Some(())
     }
 
     pub(super) fn get_mut(&mut self, session_id: i32) -> Option<&mut Shard> {
         let index = self.index_of(session_id)?;
-        self.all.get_mut(index)
+        self.by_index.get_mut(index)
     }
 
     fn index_of(&self, session_id: i32) -> Option<usize> {
@@ -127,15 +129,15 @@ impl Shards {
     }
 
     /// The index and the session count of the shard that issues this id.
-    pub(super) fn usage(&self, session_id: i32) -> Option<(usize, usize)> {
+    pub(super) fn index_and_session_count(&self, session_id: i32) -> Option<(usize, usize)> {
         let index = self.index_of(session_id)?;
-        Some((self.first_index + index, self.all.get(index)?.sessions))
+        Some((self.first_index + index, self.by_index.get(index)?.session_count))
     }
 
     /// The partitions of a session that was removed while this request was pending.
     #[cold]
-    pub(super) fn detached(&self, pending: &PendingFetch) -> Option<&PartitionTable> {
-        self.all.get(self.index_of(pending.session_id)?)?.detached.find(pending)
+    pub(super) fn detached_table(&self, pending: &PendingFetch) -> Option<&PartitionTable> {
+        self.by_index.get(self.index_of(pending.session_id)?)?.detached.find(pending)
     }
 
     /// Removes and returns the partitions of a session that was removed while this request was
@@ -194,7 +196,7 @@ impl DetachedSessions {
 
 /// Why a session was removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Removal {
+pub(super) enum RemovalReason {
     Closed,
     Evicted(EvictionReason),
     OverLimit,
@@ -202,27 +204,27 @@ pub(super) enum Removal {
 
 impl FetchCache {
     /// Finishes a full fetch: creates the session that it asks for, if the cache's limits allow it.
-    pub(super) fn create(
+    pub(super) fn finish_full_fetch(
         &mut self,
-        mut new: NewSession,
+        mut new_session: NewSession,
         reads: &mut [PartitionRead],
         random: &mut impl Random,
         now: Monotonic,
     ) -> FetchAnswer {
         let mut response = FetchAnswer::new(ErrorCode::None, FetchMetadata::INVALID_SESSION_ID);
-        new.table.report_all(reads);
-        if new.table.is_sparse() {
-            *new.table = new.table.compacted();
+        new_session.table.apply_full_fetch_reads(reads);
+        if new_session.table.is_sparse() {
+            *new_session.table = new_session.table.compacted();
         }
-        if let Some(ids) = self.reserve_session_slot(&new, now, &mut response.evicted)
+        if let Some(ids) = self.reserve_session_slot(&new_session, now, &mut response.evicted)
             && let Some(id) = new_session_id(ids, random, |id| self.sessions.find(id).is_some())
         {
-            let NewSession { table, fetcher, .. } = &new;
+            let NewSession { table, fetcher, .. } = &new_session;
             debug!(session_id = id, partitions = table.len(), ?fetcher, "fetch session created");
             response.session_id = id;
             self.stats.created += 1;
-            let visits = self.tracks_changes().then(|| VisitList::new(self.mark_all_count));
-            self.insert(Session::new(id, new, visits, now));
+            let dirty_list = self.tracks_changes().then(|| DirtyList::new(self.mark_all_count));
+            self.insert(Session::new(id, new_session, dirty_list, now));
         } else {
             self.stats.refused += 1;
         }
@@ -238,9 +240,9 @@ impl FetchCache {
             *self.principals.entry(session.principal).or_insert(0) += 1;
         }
         if let Some(shard) = self.shards.get_mut(session.id) {
-            shard.sessions += 1;
+            shard.session_count += 1;
             let priority = session.priority();
-            shard.order.insert(session.id, &mut session.eviction_key, priority);
+            shard.eviction_order.insert(session.id, &mut session.eviction_key, priority);
         }
         let key = self.sessions.insert(session);
         self.watch_all(key);
@@ -250,13 +252,17 @@ impl FetchCache {
     /// of the session still gets its response.
     pub fn close(&mut self, session_id: i32) {
         if let Some(key) = self.sessions.find(session_id) {
-            self.remove(key, Removal::Closed);
+            self.remove(key, RemovalReason::Closed);
         }
     }
 
     /// Removes a session. Returns its table, unless a pending fetch still needs the table.
-    pub(super) fn remove(&mut self, key: u32, why: Removal) -> Option<Box<PartitionTable>> {
-        let session = self.take(key, why)?;
+    pub(super) fn remove(
+        &mut self,
+        key: u32,
+        reason: RemovalReason,
+    ) -> Option<Box<PartitionTable>> {
+        let session = self.take_session(key, reason)?;
         let Some(pending) = session.pending_fetch() else { return Some(session.table) };
         if let Some(shard) = self.shards.get_mut(pending.session_id) {
             shard.detached.push(pending, session.table);
@@ -264,27 +270,29 @@ impl FetchCache {
         None
     }
 
-    /// Removes a session from the cache, the eviction orders and the indexes.
-    pub(super) fn take(&mut self, key: u32, why: Removal) -> Option<Session> {
+    /// Removes a session from the cache, the eviction order and the change tracking index.
+    pub(super) fn take_session(&mut self, key: u32, reason: RemovalReason) -> Option<Session> {
         self.unwatch_all(key);
         let session = self.sessions.remove(key)?;
-        debug!(session_id = session.id, ?why, "fetch session removed");
+        debug!(session_id = session.id, why = ?reason, "fetch session removed");
         self.stats.sessions -= 1;
         self.stats.partitions -= u64::from(session.cached_size);
         self.stats.bytes -= session.bytes;
-        match why {
-            Removal::Closed => self.stats.closed += 1,
-            Removal::OverLimit => self.stats.over_limit += 1,
-            Removal::Evicted(EvictionReason::Stale) => self.stats.evicted_stale += 1,
-            Removal::Evicted(EvictionReason::Unprivileged) => self.stats.evicted_unprivileged += 1,
-            Removal::Evicted(EvictionReason::Smaller) => self.stats.evicted_smaller += 1,
+        match reason {
+            RemovalReason::Closed => self.stats.closed += 1,
+            RemovalReason::OverLimit => self.stats.over_limit += 1,
+            RemovalReason::Evicted(EvictionReason::Stale) => self.stats.evicted_stale += 1,
+            RemovalReason::Evicted(EvictionReason::Unprivileged) => {
+                self.stats.evicted_unprivileged += 1;
+            }
+            RemovalReason::Evicted(EvictionReason::Smaller) => self.stats.evicted_smaller += 1,
         }
         let half_capacity = self.config.shard_slots() / 2;
         if let Some(shard) = self.shards.get_mut(session.id) {
-            shard.sessions -= 1;
-            shard.order.remove(session.id, session.eviction_key);
-            if shard.sessions < half_capacity {
-                shard.order.disable();
+            shard.session_count -= 1;
+            shard.eviction_order.remove(session.id, session.eviction_key);
+            if shard.session_count < half_capacity {
+                shard.eviction_order.disable();
             }
         }
         if let Some(count) = self.principals.get_mut(&session.principal) {

@@ -11,12 +11,12 @@ use thiserror::Error;
 use super::cache::FetchCache;
 use super::config::CacheConfig;
 use super::context::NewSession;
+use super::dirty_list::DirtyList;
 use super::request::{FetchParams, FetcherKind, Profile};
 use super::response::Reported;
 use super::session::Session;
 use super::shards::ShardRouter;
 use super::table::PartitionTable;
-use super::tracking::VisitList;
 use crate::time::Monotonic;
 use crate::topic::{TopicId, TopicName};
 
@@ -53,16 +53,17 @@ pub struct SessionState {
     pub asked_by: FetcherKind,
     /// The principal that created the session.
     pub principal: u64,
-    /// The profile of the last request.
+    /// The request-level settings of the last request, such as the isolation level.
     pub profile: Profile,
     /// When the session was created.
     pub created: Monotonic,
     /// When the session last accepted a request.
     pub last_used: Monotonic,
-    /// Whether the next fetch visits all partitions. Always `true` without change tracking.
+    /// Whether the next fetch reads all partitions. Always `true` without change tracking.
     pub visits_all: bool,
-    /// The time of the last request that skipped the quiet partitions, which are unchanged and have
-    /// nothing to report. `None` if no request has skipped them since the last full visit.
+    /// The time of the last request that skipped the clean partitions, which are unchanged and have
+    /// nothing to report. `None` if no request has skipped them since a fetch last read all
+    /// partitions.
     pub quiet_at: Option<Monotonic>,
     /// The partitions in the order of the session.
     pub partitions: Vec<CachedPartition>,
@@ -83,7 +84,7 @@ pub struct CachedPartition {
     pub params: FetchParams,
     /// The offsets that the session's responses last reported.
     pub reported: Reported,
-    /// Whether the next fetch visits the partition even if nothing marks it.
+    /// Whether the partition is dirty: the next fetch reads it even if it does not change again.
     pub is_changed: bool,
 }
 
@@ -217,7 +218,7 @@ impl FetchCache {
         for session in &state.sessions {
             session.check(limits.session_partitions, self.config.hash_seed)?;
             let (session_id, principal) = (session.id, session.principal);
-            if self.shards.usage(session_id).is_none() {
+            if self.shards.index_and_session_count(session_id).is_none() {
                 return Err(StateError::SessionId { session_id });
             }
             if self.sessions.find(session_id).is_some() {
@@ -225,7 +226,7 @@ impl FetchCache {
             }
             self.restore(session);
             let capacity = self.config.shard_slots();
-            if let Some((shard, sessions)) = self.shards.usage(session_id)
+            if let Some((shard, sessions)) = self.shards.index_and_session_count(session_id)
                 && sessions > capacity
             {
                 return Err(StateError::ShardFull { shard, capacity, sessions });
@@ -247,9 +248,10 @@ impl FetchCache {
         let &SessionState { id, fetcher, profile, principal, .. } = state;
         let table = state.table(self.config.hash_seed);
         let tracks_changes = self.tracks_changes();
-        let visits = tracks_changes.then(|| VisitList::import(state, &table, self.mark_all_count));
-        let new = NewSession { table, fetcher, profile, principal };
-        let mut session = Session::new(id, new, visits, state.created);
+        let dirty_list =
+            tracks_changes.then(|| DirtyList::import(state, &table, self.mark_all_count));
+        let new_session = NewSession { table, fetcher, profile, principal };
+        let mut session = Session::new(id, new_session, dirty_list, state.created);
         session.epoch = state.epoch;
         session.last_used = state.last_used;
         session.last_fetcher = state.asked_by;

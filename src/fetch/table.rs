@@ -7,13 +7,13 @@ use core::hash::BuildHasher;
 use foldhash::fast::FixedState;
 use hashbrown::HashTable;
 
-use super::order::Order;
+use super::dirty_list::TrackingState;
+use super::order::PartitionOrder;
 use super::read::Slot;
 use super::request::{FetchParams, FetchRequest, PartitionRequest};
 use super::response::Reported;
 use super::state::CachedPartition;
-use super::topics::{Run, Topic, TopicKey, TopicTable};
-use super::tracking::TrackingState;
+use super::topics::{StridedRun, Topic, TopicKey, TopicTable};
 use crate::metadata::TopicNames;
 
 /// The absence of a slot, a topic index or a position in the order.
@@ -96,9 +96,9 @@ impl Entry {
     pub(super) const fn state(&self) -> TrackingState {
         match self.topic >> TOPIC_BITS {
             0 => TrackingState::Clean,
-            1 => TrackingState::CleanListed,
-            2 => TrackingState::Due,
-            _ => TrackingState::Marked,
+            1 => TrackingState::CleanInList,
+            2 => TrackingState::Dirty,
+            _ => TrackingState::NewlyDirty,
         }
     }
 
@@ -144,10 +144,10 @@ impl TableDelta {
 pub(super) struct PartitionTable {
     /// The entries, indexed by slot. Some entries may be free.
     pub(super) entries: Vec<Entry>,
-    pub(super) order: Order,
+    pub(super) order: PartitionOrder,
     pub(super) topics: TopicTable,
     partition_count: u32,
-    /// The slots of the partitions that are in no [`Run`].
+    /// The slots of the partitions that are in no [`StridedRun`], whose slots are computed instead.
     index: HashTable<u32>,
     free_list_head: u32,
     hasher: FixedState,
@@ -158,7 +158,7 @@ impl PartitionTable {
     pub(super) fn new(uses_topic_ids: bool, partitions: usize, topics: usize, seed: u64) -> Self {
         Self {
             entries: Vec::with_capacity(partitions),
-            order: Order::with_capacity(partitions),
+            order: PartitionOrder::with_capacity(partitions),
             topics: TopicTable::new(uses_topic_ids, topics),
             partition_count: 0,
             index: HashTable::new(),
@@ -221,7 +221,7 @@ impl PartitionTable {
             if any_topic.is_none() && self.free_list_head == NIL && !partitions.is_empty() {
                 let index = self.topics.intern(key, hash, any_topic, names);
                 (any_topic, current_topic) = (Some(index), Some(index));
-                let (run, rest) = partitions.split_at(Run::length(partitions));
+                let (run, rest) = partitions.split_at(StridedRun::length(partitions));
                 self.append_run(index, run, delta.as_deref_mut());
                 partitions = rest;
             }
@@ -248,11 +248,11 @@ impl PartitionTable {
         }
     }
 
-    /// Appends a run of partitions of a new topic.
+    /// Appends partitions of a new topic that form a [`StridedRun`].
     fn append_run(&mut self, topic: u32, run: &[PartitionRequest], delta: Option<&mut TableDelta>) {
         let first = as_u32(self.entries.len());
         let slots = first..first + as_u32(run.len());
-        let mut position = self.order.end();
+        let mut position = self.order.next_position();
         self.order.extend(slots.clone());
         self.entries.extend(run.iter().map(|requested| {
             let entry = Entry::new(topic, requested, position);
@@ -262,16 +262,16 @@ impl PartitionTable {
         self.partition_count += as_u32(run.len());
         if let Some(topic) = self.topics.get_mut(topic) {
             topic.partitions += as_u32(run.len());
-            topic.run = Run::new(first, run);
+            topic.run = StridedRun::new(first, run);
         }
         if let Some(delta) = delta {
             delta.added_slots.extend(slots);
         }
     }
 
-    /// Appends a partition that is in no run. Returns its slot.
+    /// Appends a partition that is in no [`StridedRun`]. Returns its slot.
     fn append(&mut self, topic: u32, topic_hash: u32, requested: &PartitionRequest) -> u32 {
-        let slot = self.insert(Entry::new(topic, requested, self.order.end()));
+        let slot = self.insert(Entry::new(topic, requested, self.order.next_position()));
         self.order.push(Slot(slot));
         self.partition_count += 1;
         if let Some(topic) = self.topics.get_mut(topic) {
@@ -283,17 +283,17 @@ impl PartitionTable {
         slot
     }
 
-    fn insert(&mut self, mut new: Entry) -> u32 {
+    fn insert(&mut self, mut new_entry: Entry) -> u32 {
         if self.free_list_head == NIL {
-            self.entries.push(new);
+            self.entries.push(new_entry);
             return as_u32(self.entries.len() - 1);
         }
         let slot = self.free_list_head;
         if let Some(free) = self.entries.get_mut(slot as usize) {
             self.free_list_head = free.position;
-            // The slot may still be in the visit list, so its tracking state is kept.
-            new.set_state(free.state());
-            *free = new;
+            // The slot may still be in the dirty list, so its tracking state is kept.
+            new_entry.set_state(free.state());
+            *free = new_entry;
         }
         slot
     }
@@ -325,9 +325,9 @@ impl PartitionTable {
         entry.position = core::mem::replace(&mut self.free_list_head, slot.0);
         self.partition_count -= 1;
         self.order.remove(position);
-        if let Some(topic_left) = self.topics.get_mut(topic) {
-            topic_left.partitions -= 1;
-            if topic_left.partitions == 0 {
+        if let Some(topic_entry) = self.topics.get_mut(topic) {
+            topic_entry.partitions -= 1;
+            if topic_entry.partitions == 0 {
                 delta.emptied_topics.push(topic);
             }
         }
@@ -346,7 +346,8 @@ impl PartitionTable {
         }
     }
 
-    /// Removes the holes of the order if they outnumber the partitions.
+    /// Removes the holes that removed partitions left in the order, if they outnumber the
+    /// partitions.
     pub(super) fn remove_holes(&mut self) {
         let entries = &mut self.entries;
         self.order.remove_holes(self.partition_count as usize, |slot, position| {
@@ -371,14 +372,14 @@ impl PartitionTable {
     /// When this is true, enough entries were added since the last compaction to amortise the cost
     /// of [`compacted`](Self::compacted).
     pub(super) fn is_sparse(&self) -> bool {
-        let (topics, topic_capacity) = self.topics.usage();
+        let (topics, topic_capacity) = self.topics.len_and_capacity();
         self.entries.capacity() > 4 * self.len() + SPARE_SLOTS
             || topic_capacity > (4 * topics + SPARE_SLOTS).max(self.len())
     }
 
     /// Returns a copy without unused capacity. Slots and topic indexes are reassigned.
     pub(super) fn compacted(&self) -> Self {
-        let (topics, _) = self.topics.usage();
+        let (topics, _) = self.topics.len_and_capacity();
         let mut compact = Self {
             hasher: self.hasher.clone(),
             ..Self::new(self.topics.uses_ids, self.len(), topics, 0)
@@ -400,7 +401,7 @@ impl PartitionTable {
                 partition: entry.partition,
                 params: entry.params(),
                 reported: entry.reported,
-                is_changed: entry.state().is_due(),
+                is_changed: entry.state().is_dirty(),
             })
         })
     }
@@ -418,7 +419,7 @@ impl PartitionTable {
         if let Some(entry) = self.entry_mut(Slot(slot)) {
             entry.reported = exported.reported;
             if exported.is_changed {
-                entry.set_state(TrackingState::Due);
+                entry.set_state(TrackingState::Dirty);
             }
         }
     }
@@ -459,8 +460,10 @@ impl PartitionTable {
     }
 
     /// How far from the front of the order a partition is.
-    pub(super) fn rank(&self, slot: Slot) -> u32 {
-        self.entries.get(slot.as_usize()).map_or(NIL, |entry| self.order.rank(entry.position))
+    pub(super) fn distance_from_front(&self, slot: Slot) -> u32 {
+        self.entries
+            .get(slot.as_usize())
+            .map_or(NIL, |entry| self.order.distance_from_front(entry.position))
     }
 }
 

@@ -6,14 +6,14 @@ use core::hash::BuildHasher;
 use foldhash::fast::FixedState;
 use hashbrown::HashTable;
 
-use super::marks::WatchKey;
+use super::change_tracking::WatchKey;
 use super::read::Slot;
 use super::request::PartitionRequest;
 use super::table::{NIL, as_u32};
 use crate::metadata::TopicNames;
 use crate::topic::{TopicId, TopicName};
 
-/// The value of `Topic::watch` for a topic that is not in the index of watched topics.
+/// The `Topic::watcher_key` of a topic that is not in the change tracking index, `WatchIndex`.
 pub(super) const UNWATCHED: u32 = NIL;
 
 /// Up to this many topics are searched linearly, without a hash table.
@@ -32,14 +32,15 @@ pub(super) struct Topic {
     pub(super) partitions: u32,
     /// Whether the topic is in the list of unresolved topics.
     is_in_unresolved_list: bool,
-    /// The key of the topic's entry in the index of watched topics, or `UNWATCHED`.
-    pub(super) watch: u32,
-    /// The run that holds most of the partitions. All topics with the same id have the same run.
-    pub(super) run: Run,
+    /// The key of the topic's entry in the change tracking index, or `UNWATCHED`.
+    pub(super) watcher_key: u32,
+    /// The consecutive slots that hold most of the partitions. The same for all topics with this
+    /// id.
+    pub(super) run: StridedRun,
 }
 
 impl Topic {
-    /// The topic's key in the index of watched topics.
+    /// Returns the id or name by which the change tracking index finds the topic.
     pub(super) fn watch_key(&self, uses_topic_ids: bool) -> WatchKey {
         match &self.name {
             Some(name) if !uses_topic_ids => WatchKey::Name(TopicName::clone(name)),
@@ -54,7 +55,7 @@ impl Topic {
 ///
 /// After a partition is removed, its slot may hold another partition.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Run {
+pub(super) struct StridedRun {
     /// The slot of the first partition; the others follow.
     slot: u32,
     partition: i32,
@@ -62,7 +63,7 @@ pub(super) struct Run {
     stride: i32,
 }
 
-impl Run {
+impl StridedRun {
     /// The length of the longest prefix of `partitions` that forms a run.
     pub(super) fn length(partitions: &[PartitionRequest]) -> usize {
         let Some(first) = partitions.first().filter(|first| first.partition >= 0) else { return 0 };
@@ -178,7 +179,7 @@ impl TopicTable {
     }
 
     /// The number of topics, and the capacity.
-    pub(super) fn usage(&self) -> (usize, usize) {
+    pub(super) fn len_and_capacity(&self) -> (usize, usize) {
         (self.topics.len() - self.free_indexes.len(), self.topics.capacity())
     }
 
@@ -219,7 +220,8 @@ impl TopicTable {
         match (key, any_topic) {
             (TopicKey::Id(&id), None) => self.insert(id, name_of(id, names), hash),
             (TopicKey::Id(&id), Some(any_topic)) => {
-                let run = self.get(any_topic).map_or_else(Run::default, |any_topic| any_topic.run);
+                let run =
+                    self.get(any_topic).map_or_else(StridedRun::default, |any_topic| any_topic.run);
                 let index = self.intern_named(id, name_of(id, names), hash);
                 if let Some(topic) = self.get_mut(index) {
                     topic.run = run;
@@ -242,9 +244,16 @@ impl TopicTable {
     fn insert(&mut self, id: TopicId, name: Option<TopicName>, hash: u32) -> u32 {
         let is_unresolved = name.is_none();
         self.name_bytes += self.owned_name_bytes(name.as_ref());
-        let (partitions, watch, run) = (0, UNWATCHED, Run::default());
-        let mut topic =
-            Topic { id, name, hash, partitions, is_in_unresolved_list: is_unresolved, watch, run };
+        let (partitions, watcher_key, run) = (0, UNWATCHED, StridedRun::default());
+        let mut topic = Topic {
+            id,
+            name,
+            hash,
+            partitions,
+            is_in_unresolved_list: is_unresolved,
+            watcher_key,
+            run,
+        };
         let mut was_in_unresolved_list = false;
         let index = self.free_indexes.pop().unwrap_or_else(|| as_u32(self.topics.len()));
         if let Some(free) = self.topics.get_mut(index as usize) {
@@ -336,23 +345,23 @@ mod tests {
         fn a_run_computes_the_slot_of_each_of_its_partitions(
             first in prop_oneof![-3_i32..9, any::<i32>()],
             steps in proptest::collection::vec(prop_oneof![4 => Just(3), 1 => -9_i32..9, 1 => any::<i32>()], 0..20),
-            is_down: bool,
+            is_descending: bool,
         ) {
             let params = FetchParams::new(0, 0);
             let mut partition = first;
             let mut requested = alloc::vec![PartitionRequest { partition, params }];
             for stride in steps {
-                partition = partition.wrapping_add(if is_down { stride.wrapping_neg() } else { stride });
+                partition = partition.wrapping_add(if is_descending { stride.wrapping_neg() } else { stride });
                 requested.push(PartitionRequest { partition, params });
             }
-            let (run, rest) = requested.split_at(Run::length(&requested));
-            let found = Run::new(7, run);
+            let (run, rest) = requested.split_at(StridedRun::length(&requested));
+            let found = StridedRun::new(7, run);
             for (slot, requested) in (7..).zip(run) {
                 prop_assert_eq!(found.slot_of(requested.partition), Some(Slot(slot)));
             }
             // Two non-negative partitions always form a run, unless they are equal.
-            let is_one = rest.first().is_none_or(|next| next.partition < 0 || next.partition == first);
-            prop_assert!(run.len() >= 2 || first < 0 || is_one);
+            let is_single_partition = rest.first().is_none_or(|next| next.partition < 0 || next.partition == first);
+            prop_assert!(run.len() >= 2 || first < 0 || is_single_partition);
         }
     }
 }

@@ -44,7 +44,7 @@ pub enum GroupRecordError {
         /// The tag.
         tag: u32,
     },
-    /// A tagged field is longer or shorter than its value.
+    /// The declared size of a tagged field differs from the size of its value.
     #[error("tag {tag} has {size} bytes")]
     TagSize {
         /// The tag.

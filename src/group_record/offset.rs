@@ -12,7 +12,7 @@ use crate::topic::TopicId;
 /// The highest version of a value, and the first one with tagged fields.
 pub(super) const FLEXIBLE_VERSION: i16 = 4;
 
-/// The version of a value with an expiry time.
+/// The version of a value with an expire timestamp.
 const EXPIRE_TIME_VERSION: i16 = 1;
 
 /// The first version of a value with a leader epoch.
@@ -79,7 +79,7 @@ pub struct OffsetCommitValue<'a> {
 }
 
 impl<'a> OffsetCommitValue<'a> {
-    /// The version that Kafka writes: 1 if there is an expiry time, else 4.
+    /// The version that Kafka writes: 1 if there is an expire timestamp, otherwise 4.
     pub const fn version(&self) -> i16 {
         if self.expire_time.is_some() { EXPIRE_TIME_VERSION } else { FLEXIBLE_VERSION }
     }
@@ -126,8 +126,8 @@ impl<'a> OffsetCommitValue<'a> {
             .inspect_err(|_| out.truncate(start))?;
         out.extend_from_slice(&self.commit_time.as_millis().to_be_bytes());
         if version == EXPIRE_TIME_VERSION {
-            let expires = self.expire_time.map_or(NO_TIMESTAMP, Timestamp::as_millis);
-            out.extend_from_slice(&expires.to_be_bytes());
+            let expire_timestamp = self.expire_time.map_or(NO_TIMESTAMP, Timestamp::as_millis);
+            out.extend_from_slice(&expire_timestamp.to_be_bytes());
         }
         Ok(())
     }
@@ -170,7 +170,7 @@ impl<'a> OffsetCommitValue<'a> {
         };
         let metadata = Text::read(reader, version == FLEXIBLE_VERSION, "metadata")?;
         let commit_time = Timestamp::from_millis(reader.int64("commit time")?);
-        let expires = if version == EXPIRE_TIME_VERSION {
+        let expire_timestamp = if version == EXPIRE_TIME_VERSION {
             reader.int64("expiry time")?
         } else {
             NO_TIMESTAMP
@@ -189,7 +189,8 @@ impl<'a> OffsetCommitValue<'a> {
             leader_epoch: Some(leader_epoch).filter(|&epoch| epoch != NO_LEADER_EPOCH),
             metadata,
             commit_time,
-            expire_time: (expires != NO_TIMESTAMP).then(|| Timestamp::from_millis(expires)),
+            expire_time: (expire_timestamp != NO_TIMESTAMP)
+                .then(|| Timestamp::from_millis(expire_timestamp)),
             topic_id,
         })
     }

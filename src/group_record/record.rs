@@ -1,4 +1,4 @@
-//! Whole records: a key with its value.
+//! Encoding and decoding of `__consumer_offsets` records, each a key with its value.
 
 use alloc::vec::Vec;
 

@@ -36,7 +36,8 @@ pub struct StreamsGroupMetadataValue {
     /// The configs of the last assignment. Kafka always writes a list, even an empty one, and reads
     /// a missing list as empty.
     pub last_assignment_configs: Option<Vec<AssignmentConfig>>,
-    /// The epoch of the topology whose description is stored; -1 for none, -2 if that is uncertain.
+    /// The epoch of the topology whose description the topology description plugin has stored; -1
+    /// for none, -2 if it is unknown whether the plugin has a description.
     pub stored_description_topology_epoch: i32,
     /// The epoch of the topology whose description the plugin rejected permanently; -1 for none.
     pub failed_description_topology_epoch: i32,

@@ -20,7 +20,7 @@ pub struct QuorumConfig {
     pub local_directory_id: DirectoryId,
     /// The endpoints of the replica's controller listeners.
     pub local_endpoints: Endpoints,
-    /// The levels of `kraft.version` that the replica supports.
+    /// The range of `kraft.version` that the replica supports.
     pub supported_versions: SupportedVersions,
     /// `controller.quorum.election.timeout.ms`: the minimum election timeout. Random jitter of up
     /// to the same length is added.
@@ -60,10 +60,11 @@ pub struct ReplicaConfig {
     pub quorum: QuorumConfig,
     /// The cluster id.
     pub cluster_id: Box<str>,
-    /// The first of `controller.listener.names`: the listener by which replicas reach each other.
+    /// The default controller listener, which replicas use to connect to each other: the first of
+    /// `controller.listener.names`.
     pub listener: ListenerName,
-    /// `controller.quorum.bootstrap.servers`: the nodes to ask for the leader, with ids from -2
-    /// downwards. If this is empty, the static voters are used.
+    /// `controller.quorum.bootstrap.servers`: the nodes used to discover the leader, with ids from
+    /// -2 downwards. If this is empty, the static voters are used.
     pub bootstrap: Vec<Node>,
     /// Whether the replica may become a voter, because the process is a controller. Such a replica
     /// flushes fetched records before it acknowledges them.

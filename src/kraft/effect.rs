@@ -15,7 +15,7 @@ use bytes::Bytes;
 pub struct Persist {
     /// The election state.
     pub election: ElectionState,
-    /// The level of `kraft.version`, which determines the version of the quorum-state file: see
+    /// The `kraft.version`, which determines the version of the quorum-state file: see
     /// [`ElectionState::to_file`].
     pub version: KRaftVersion,
 }
@@ -26,8 +26,9 @@ pub struct Persist {
 pub struct ReadRecords {
     /// The fetch offset, which lies in the first batch.
     pub from: i64,
-    /// The maximum number of bytes. The first batch is always whole. The last one may be partial.
-    /// This is the peer's value, which may be negative or huge: apply your own limit too.
+    /// The maximum number of bytes. The first batch is always complete, and the last batch may be
+    /// truncated. The value comes from the request, and may be negative or huge: apply your own
+    /// limit too.
     pub max_bytes: i32,
 }
 
@@ -39,7 +40,8 @@ pub struct ReadSnapshot {
     pub snapshot: OffsetAndEpoch,
     /// The position of the first byte.
     pub position: i64,
-    /// The number of bytes, up to the peer's limit of at most 2 GiB. The host may send fewer.
+    /// The number of bytes, up to the request's `MaxBytes` (at most 2 GiB). The host may send
+    /// fewer.
     pub length: usize,
 }
 
@@ -156,9 +158,9 @@ pub enum ReplicaEffect {
     /// Replace the content of the state machine by this snapshot, then call
     /// [`Replica::applied`](crate::kraft::Replica::applied) with its offset.
     ///
-    /// On a formatted quorum the first snapshot is the bootstrap checkpoint, which was never
-    /// committed. Call `applied` even if the state machine ignores that checkpoint: no records are
-    /// delivered before the call.
+    /// After `kafka-storage format`, the first snapshot is the bootstrap checkpoint, which was
+    /// never committed. Call `applied` even if the state machine ignores that checkpoint: no
+    /// records are delivered before the call.
     LoadSnapshot(OffsetAndEpoch),
     /// The leader has changed. If this replica is the new leader, the effect is delayed until the
     /// state machine has applied all records of earlier epochs.
@@ -170,8 +172,8 @@ pub enum ReplicaEffect {
     },
     /// The shutdown is complete.
     ShutdownCompleted {
-        /// Whether another replica is the leader, or no handover was needed. Otherwise the shutdown
-        /// timed out.
+        /// Whether another replica is the leader, or no leadership transfer was needed. Otherwise
+        /// the shutdown timed out.
         is_graceful: bool,
     },
 }

@@ -69,7 +69,7 @@ pub struct VoteRequest {
     pub epoch: i32,
     /// The sender's log end offset and last epoch.
     pub log_end: OffsetAndEpoch,
-    /// Whether this is a pre-vote, which is not binding (KIP-996).
+    /// Whether this is a pre-vote (KIP-996) rather than a standard vote.
     pub is_pre_vote: bool,
 }
 
@@ -95,7 +95,7 @@ pub struct EndQuorumEpochRequest {
     pub leader_id: i32,
     /// The epoch that the sender resigns from.
     pub epoch: i32,
-    /// The preferred successors, the best first; without directory ids in version 0.
+    /// The preferred successors, in order of preference; without directory ids in version 0.
     pub preferred_candidates: Vec<ReplicaKey>,
     /// The sender's endpoints; empty in version 0.
     pub leader_endpoints: Endpoints,
@@ -127,13 +127,13 @@ pub struct FetchRecordsRequest {
     pub log_end: OffsetAndEpoch,
     /// Milliseconds that the request may wait for records.
     pub max_wait_ms: i32,
-    /// The maximum number of bytes of records. The first batch is always whole.
+    /// The maximum number of bytes of records. The first batch is returned even if it is larger.
     pub max_bytes: i32,
     /// The high watermark that the sender knows.
     pub high_watermark: KnownHighWatermark,
 }
 
-/// `FetchSnapshot`: the sender asks for a part of a snapshot.
+/// `FetchSnapshot`: the sender requests a chunk of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct FetchSnapshotRequest {
@@ -235,8 +235,7 @@ pub struct UpdateVoterRequest {
     pub supported_versions: SupportedVersions,
 }
 
-/// A request that the replica sends. The host adds the cluster id and the names of topic and
-/// partition.
+/// A request that the replica sends. The host adds the cluster id, the topic and the partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Request {
@@ -398,7 +397,7 @@ pub enum Response {
     /// An `ApiVersions` response from a broker, which cannot be a voter. [`Response::api_versions`]
     /// distinguishes a broker from a controller.
     Broker,
-    /// There is no response: the connection broke (`BROKER_NOT_AVAILABLE`), authentication failed
+    /// There is no response: the node disconnected (`BROKER_NOT_AVAILABLE`), authentication failed
     /// (`NETWORK_EXCEPTION`), or the two nodes have no version in common (`UNSUPPORTED_VERSION`).
     Failed(ErrorCode),
 }

@@ -70,6 +70,7 @@ pub mod message;
 pub mod voter_changes;
 pub mod voters;
 
+mod compat;
 mod config;
 mod effect;
 mod election_state;
@@ -78,7 +79,6 @@ mod leader;
 mod quorum;
 #[cfg(feature = "std")]
 mod quorum_state_file;
-mod released;
 mod replica;
 mod timer;
 
@@ -98,7 +98,7 @@ pub use voter_changes::{ChangeError, CurrentLeader, UpgradeError, UpgradeMode};
 
 #[doc(hidden)]
 #[deprecated(note = "moved to the submodules of `kraft`")]
-pub use released::*;
+pub use compat::*;
 
 /// The internal components of a [`Replica`], exported for the tests of this crate.
 #[doc(hidden)]

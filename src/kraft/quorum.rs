@@ -82,8 +82,8 @@ pub enum TransitionError {
         /// The requested epoch.
         new: i32,
     },
-    /// The epoch is `i32::MAX`, and cannot be incremented. Any peer can impose that epoch, as in
-    /// Kafka, so accept requests only from authorized replicas.
+    /// The epoch is `i32::MAX`, and cannot be incremented. As in Kafka, a request from any peer can
+    /// raise the epoch to that value, so accept requests only from authorized replicas.
     #[error("there is no epoch after {}", i32::MAX)]
     LastEpoch,
     /// The state allows no such transition.
@@ -629,7 +629,7 @@ fn new_follower(
     now: Monotonic,
 ) -> Follower {
     let fetch_timeout_ms = i64::from(config.fetch_timeout_ms);
-    let update_period = fetch_timeout_ms.saturating_mul(Follower::UPDATE_VOTER_FACTOR);
+    let update_period = fetch_timeout_ms.saturating_mul(Follower::UPDATE_VOTER_PERIOD_MULTIPLIER);
     Follower {
         epoch,
         leader_id,

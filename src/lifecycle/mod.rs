@@ -7,8 +7,8 @@
 //!
 //! | state entered | the host (the broker that embeds this crate) |
 //! | --- | --- |
-//! | `Starting` | follows the metadata log, and passes each update to [`handle_update`](BrokerLifecycle::handle_update) without acting on it |
-//! | `Recovery` | opens its logs, applies [`from_empty`](crate::metadata::ImageUpdate::from_empty), sends its [`directory_assignments`], and calls [`ready`](BrokerLifecycle::ready) |
+//! | `Starting` | replays the metadata log, and passes each update to [`handle_update`](BrokerLifecycle::handle_update) without acting on it |
+//! | `Recovery` | opens its logs, applies the whole image ([`from_empty`](crate::metadata::ImageUpdate::from_empty)), sends its [`directory_assignments`], and calls [`ready`](BrokerLifecycle::ready) |
 //! | `Running` | serves requests |
 //! | `PendingControlledShutdown` | keeps serving and applying updates while the controller moves the leadership of its partitions |
 //! | `ShuttingDown` | stops, flushes its logs, and writes the [`CleanShutdown`] file |
@@ -52,7 +52,7 @@ mod config;
 mod directories;
 mod effect;
 mod files;
-mod machine;
+mod state_machine;
 
 pub use config::{
     AdvertisedListener, LifecycleConfig, LifecycleConfigError, Registration, kafka_features,
@@ -60,4 +60,4 @@ pub use config::{
 pub use directories::{DirectoryAssignment, directory_assignments};
 pub use effect::{BrokerState, Heartbeat, HeartbeatResponse, LifecycleEffect, LifecycleStats};
 pub use files::{CleanShutdown, MetaProperties, MetaPropertiesError};
-pub use machine::BrokerLifecycle;
+pub use state_machine::BrokerLifecycle;

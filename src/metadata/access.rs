@@ -1,4 +1,5 @@
-//! ACLs, client quotas, SCRAM credentials and delegation tokens. The crate does not interpret them.
+//! The image's *access records*: ACLs, client quotas, SCRAM credentials and delegation tokens. The
+//! crate stores them, and does not interpret them.
 
 use super::error::ReplayError;
 use super::record::{

@@ -3,10 +3,10 @@
 use super::delta::{Change, ChangedTopic, ImageChanges, ImageDelta, ImageError};
 use super::image::{MetadataImage, Partitions, TopicView};
 #[cfg(not(feature = "cluster"))]
-use super::minimal::{BrokerRegistration, PartitionRegistration};
+use super::minimal_registration::{BrokerRegistration, PartitionRegistration};
 use super::names::TopicNames;
 #[cfg(feature = "cluster")]
-use super::{BrokerRegistration, PartitionRegistration, queries::ClusterState};
+use super::{BrokerRegistration, PartitionRegistration, cluster_state::ClusterState};
 use crate::topic::{TopicId, TopicName};
 use alloc::collections::BTreeSet;
 use core::fmt;
@@ -404,7 +404,7 @@ mod tests {
     #[test]
     fn a_delta_without_a_net_effect_reports_no_changes() {
         let mut image = image();
-        let nothing = delta(11, |d| {
+        let no_op = delta(11, |d| {
             d.set_replicas(ORDERS, 0, &[1, 2])
                 .register_broker(1, Some("north"))
                 .unregister_broker(2)
@@ -412,7 +412,7 @@ mod tests {
                 .add_partition(USERS, 0, &[1])
                 .delete_topic(USERS)
         });
-        let changes = image.apply(&nothing).unwrap();
+        let changes = image.apply(&no_op).unwrap();
         assert!(changes.is_empty(), "{changes:?}");
         assert_eq!(image.offset(), 11);
     }
@@ -453,8 +453,8 @@ mod tests {
 
     #[test]
     fn a_delta_to_an_earlier_offset_is_rejected() {
-        let back = ImageError::OffsetGoesBack { offset: 9, image: 10 };
-        assert_eq!(image().apply(&ImageDelta::new(9)), Err(back));
+        let expected = ImageError::OffsetGoesBack { offset: 9, image: 10 };
+        assert_eq!(image().apply(&ImageDelta::new(9)), Err(expected));
         assert_eq!(image().apply(&ImageDelta::new(10)), Ok(ImageChanges::default()));
     }
 
@@ -499,8 +499,8 @@ mod tests {
     #[test]
     fn invalid_and_unknown_brokers_are_rejected() {
         let id = ORDERS;
-        let twice = ImageError::InvalidReplica { id, partition: 1, broker: 1 };
-        assert_eq!(apply_error(|d| d.set_replicas(id, 1, &[1, 4, 1])), twice);
+        let duplicate = ImageError::InvalidReplica { id, partition: 1, broker: 1 };
+        assert_eq!(apply_error(|d| d.set_replicas(id, 1, &[1, 4, 1])), duplicate);
         let negative = ImageError::InvalidReplica { id, partition: 2, broker: -4 };
         assert_eq!(apply_error(|d| d.add_partition(id, 2, &[1, -4])), negative);
         assert_eq!(
@@ -516,13 +516,13 @@ mod tests {
     #[test]
     fn a_delta_whose_last_change_fails_leaves_the_image_unchanged() {
         let mut image = image();
-        let bad = delta(11, |d| {
+        let invalid = delta(11, |d| {
             d.delete_topic(ORDERS)
                 .create_topic(USERS, "users")
                 .register_broker(1, None)
                 .unregister_broker(77)
         });
-        assert_eq!(image.apply(&bad), Err(ImageError::UnknownBroker { broker: 77 }));
+        assert_eq!(image.apply(&invalid), Err(ImageError::UnknownBroker { broker: 77 }));
         assert_eq!(image.topics().map(TopicView::id).collect::<Vec<_>>(), [ORDERS]);
         assert_eq!((image.rack(1), image.offset()), (Some("north"), 10));
     }

@@ -9,7 +9,7 @@ use uuid::Uuid;
 
 /// Why a batch or a snapshot cannot be loaded. The loader is unchanged.
 ///
-/// This is fatal for a broker: it cannot follow the log beyond that point, and must shut down.
+/// This is fatal for a broker: it cannot replay the log beyond that point, and must shut down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[allow(missing_docs, reason = "the message of each variant explains its fields")]
 #[non_exhaustive]

@@ -53,18 +53,18 @@ use tracing::{error, info};
 pub struct MetadataLoader {
     published: ClusterImage,
     /// The image with all loaded records, except the records of the open transaction.
-    committed: StagedImage,
+    committed: UnpublishedImage,
     /// The log position of the last record in `committed`; `None` before the first record.
     position: Option<LogPosition>,
     has_unpublished_records: bool,
     /// `committed` with the records of the open transaction.
-    transaction: Option<StagedImage>,
+    transaction: Option<UnpublishedImage>,
     stats: LoaderStats,
 }
 
-/// An image that is not published yet.
+/// An image with the keys that changed in it, before it is published.
 #[derive(Clone, Default)]
-struct StagedImage {
+struct UnpublishedImage {
     image: ClusterImage,
     /// The entries that may have changed since the last publication, or for a transaction since it
     /// began.
@@ -143,9 +143,9 @@ impl MetadataLoader {
         let (image, faults) = snapshot::read(bytes)?;
         info!(end_offset, epoch, topics = image.topic_count(), "loaded a metadata snapshot");
         self.committed =
-            StagedImage { dirty_keys: DirtyKeys::all([&self.published, &image]), image };
+            UnpublishedImage { dirty_keys: DirtyKeys::all([&self.published, &image]), image };
         self.transaction = None;
-        self.advance(LogPosition { offset: end_offset - 1, epoch, ends_batch: true });
+        self.advance_to(LogPosition { offset: end_offset - 1, epoch, ends_batch: true });
         self.stats.snapshots += 1;
         Ok(self.log_faults(faults))
     }
@@ -168,7 +168,7 @@ impl MetadataLoader {
         });
         let faults = faults.collect();
         let epoch = self.position.map_or(0, |position| position.epoch);
-        self.advance(LogPosition { offset, epoch, ends_batch: true });
+        self.advance_to(LogPosition { offset, epoch, ends_batch: true });
         self.stats.batches += 1;
         self.log_faults(faults)
     }
@@ -178,7 +178,7 @@ impl MetadataLoader {
     /// While a metadata transaction is open, the published image does not include its records.
     pub fn publish(&mut self) -> Option<ImageUpdate> {
         let position = self.position.filter(|_| mem::take(&mut self.has_unpublished_records))?;
-        let StagedImage { image, dirty_keys } = &mut self.committed;
+        let UnpublishedImage { image, dirty_keys } = &mut self.committed;
         image.offset = position.offset;
         let previous = mem::replace(&mut self.published, image.clone());
         self.stats.publications += 1;
@@ -215,10 +215,10 @@ impl MetadataLoader {
             if value.offset >= self.stats.next_offset {
                 let record = value.decode()?;
                 collect_fault(faults, value, &record, self.replay(&record, value.offset));
-                self.advance(LogPosition { offset: value.offset, epoch, ends_batch: false });
+                self.advance_to(LogPosition { offset: value.offset, epoch, ends_batch: false });
             }
         }
-        self.advance(LogPosition { offset: last_offset, epoch, ends_batch: true });
+        self.advance_to(LogPosition { offset: last_offset, epoch, ends_batch: true });
         self.stats.batches += 1;
         Ok(())
     }
@@ -231,7 +231,8 @@ impl MetadataLoader {
         match (record, &mut self.transaction) {
             (MetadataRecord::BeginTransaction(_), None) => {
                 let image = self.committed.image.clone();
-                self.transaction = Some(StagedImage { image, dirty_keys: DirtyKeys::default() });
+                self.transaction =
+                    Some(UnpublishedImage { image, dirty_keys: DirtyKeys::default() });
             }
             (MetadataRecord::EndTransaction(_), Some(transaction)) => {
                 self.committed.image = mem::take(&mut transaction.image);
@@ -243,7 +244,7 @@ impl MetadataLoader {
                 self.transaction = None;
             }
             (_, transaction) => {
-                let StagedImage { image, dirty_keys } =
+                let UnpublishedImage { image, dirty_keys } =
                     transaction.as_mut().unwrap_or(&mut self.committed);
                 image.replay(record, dirty_keys)?;
             }
@@ -252,7 +253,7 @@ impl MetadataLoader {
     }
 
     /// Records that the log is loaded up to `position`.
-    fn advance(&mut self, position: LogPosition) {
+    fn advance_to(&mut self, position: LogPosition) {
         self.stats.next_offset = position.offset.saturating_add(1);
         if self.transaction.is_none() {
             self.position = Some(position);

@@ -1,7 +1,7 @@
 //! The cluster's metadata, which the host (the broker that embeds this crate) passes to the state
 //! machines.
 //!
-//! Two traits define what the state machines need, for hosts that keep metadata in their own way:
+//! Two traits define what the state machines need, for hosts with their own metadata cache:
 //! [`TopicNames`] maps topic ids to names, and [`MetadataImage`] has topics with their partitions,
 //! and brokers with their racks, as of one offset of the metadata log. Both are borrowed for a call
 //! and never stored.
@@ -45,7 +45,7 @@ mod cluster;
 mod delta;
 mod image;
 #[cfg(not(feature = "cluster"))]
-mod minimal;
+mod minimal_registration;
 mod names;
 
 pub use cluster::ClusterImage;
@@ -58,6 +58,8 @@ mod access;
 #[cfg(feature = "cluster")]
 mod batch;
 #[cfg(feature = "cluster")]
+mod cluster_state;
+#[cfg(feature = "cluster")]
 mod configs;
 #[cfg(feature = "cluster")]
 mod error;
@@ -69,8 +71,6 @@ mod loader;
 mod node;
 #[cfg(feature = "cluster")]
 mod partition;
-#[cfg(feature = "cluster")]
-mod queries;
 #[cfg(feature = "cluster")]
 pub mod record;
 #[cfg(feature = "cluster")]

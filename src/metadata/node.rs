@@ -135,7 +135,8 @@ impl BrokerRegistration {
         &self.directories
     }
 
-    /// The directories that take no new replicas (KIP-1066); `None` until the broker reports them.
+    /// The cordoned log directories, which accept no new replicas (KIP-1066); `None` until the
+    /// broker reports them.
     pub fn cordoned_directories(&self) -> Option<&[LogDirectoryId]> {
         self.cordoned_directories.as_deref()
     }

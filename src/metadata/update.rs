@@ -289,7 +289,8 @@ impl ImageUpdate {
         !before.ptr_eq(after) && before != after
     }
 
-    /// The changes of [`ClusterImage::access_records`], as records that set or remove an entry.
+    /// The changes to client quotas, ACLs, SCRAM credentials and delegation tokens
+    /// ([`ClusterImage::access_records`]), as records that set or remove an entry.
     pub fn access_records(&self) -> impl Iterator<Item = MetadataRecord<'_>> {
         self.dirty_keys.access_keys.iter().filter_map(|removal| {
             let after = self.image.state.access_records.get(removal);

@@ -128,7 +128,8 @@ impl AlterPartitionQueue {
 
 impl Partition {
     /// Proposes an ISR of the leader and the followers for which `is_included` returns true. Does
-    /// nothing while an earlier proposal is pending: the next fetch or lag check retries.
+    /// nothing while an earlier proposal is pending: the next fetch or the next check for lagging
+    /// followers retries.
     pub(super) fn propose_isr(
         &mut self,
         is_included: impl Fn(&RemoteReplica) -> bool,

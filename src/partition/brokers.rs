@@ -19,7 +19,7 @@ pub struct BrokerState<'a> {
     pub rack: Option<&'a str>,
 }
 
-/// The broker epoch that is used for a fetch below version 15, and for a follower that has not
+/// The sentinel for no broker epoch: in a fetch below version 15, and for a follower that has not
 /// fetched.
 pub(super) const NO_BROKER_EPOCH: i64 = -1;
 
@@ -57,10 +57,10 @@ impl Broker {
     }
 }
 
-#[allow(clippy::indexing_slicing, reason = "positions come from `intern`, and stay valid")]
+#[allow(clippy::indexing_slicing, reason = "positions come from `find_or_insert`, and stay valid")]
 impl Brokers {
     /// Returns the index of a broker. An unknown broker is added as unregistered.
-    pub(super) fn intern(&mut self, id: i32) -> BrokerIndex {
+    pub(super) fn find_or_insert(&mut self, id: i32) -> BrokerIndex {
         *self.by_id.entry(id).or_insert_with(|| {
             self.entries.push(Broker::default());
             BrokerIndex(self.entries.len() - 1)

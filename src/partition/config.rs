@@ -9,8 +9,8 @@ pub struct ReplicationConfig {
     /// `replica.lag.time.max.ms`: how long a follower may lag before the leader removes it from the
     /// ISR. The leader checks at intervals of half this time. At least 2; 30,000 by default.
     pub replica_lag_time_max_ms: i64,
-    /// `replica.fetch.backoff.ms`: how long a follower leaves a partition out of its requests after
-    /// an error. At least 0; 1,000 by default.
+    /// `replica.fetch.backoff.ms`: how long a follower omits a partition from its requests after an
+    /// error. At least 0; 1,000 by default.
     pub replica_fetch_backoff_ms: i64,
     /// `replica.fetch.max.bytes`: the maximum bytes that a follower fetches per partition. At least
     /// 0; 1 MiB by default.

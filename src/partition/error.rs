@@ -7,7 +7,7 @@ use thiserror::Error;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Error)]
 #[non_exhaustive]
 pub enum PartitionError {
-    /// The key belongs to a partition that has been removed.
+    /// The [`PartitionKey`](super::PartitionKey) belongs to a partition that has been removed.
     #[error("the partition is not open on this broker")]
     NotOpen,
     /// This broker is not the leader, or the request is for a leader epoch that has ended.

@@ -28,8 +28,8 @@ impl PendingFetch {
     }
 }
 
-/// The partitions of a fetch request, in full and as a difference from the previous request to the
-/// same leader.
+/// The partitions of a fetch request, both for a full fetch and as the changes since the previous
+/// request to the same leader, for an incremental fetch.
 ///
 /// Keep one `fetch::FetcherSession` for each leader. Apply [`removed`](Self::removed) and then
 /// [`changed`](Self::changed) to the session, and check [`has_readded`](Self::has_readded). If
@@ -314,7 +314,7 @@ impl ReplicaManager {
         leader_id: i32,
         now: Monotonic,
     ) -> Option<(PendingFetch, FetchPartitions<'_>)> {
-        self.end_backoffs(now);
+        self.expire_backoffs(now);
         let fetcher = self.cx.fetchers.by_leader.get_mut(&leader_id);
         let fetcher = fetcher.filter(|fetcher| fetcher.can_fetch())?;
         fetcher.begin_request(leader_id, &mut self.partitions);
@@ -339,7 +339,7 @@ impl ReplicaManager {
     /// its leader back off. O(partitions that are fetched from that leader).
     pub fn fail_fetch(&mut self, fetch: PendingFetch, now: Monotonic) {
         tracing::warn!(leader = fetch.leader_id, "fetch request failed");
-        self.end_backoffs(now);
+        self.expire_backoffs(now);
         let fetcher = self.cx.fetchers.by_leader.get(&fetch.leader_id);
         let partition_keys: Vec<_> =
             fetcher.iter().flat_map(|it| &it.partition_keys).copied().collect();
@@ -353,7 +353,7 @@ impl ReplicaManager {
         self.end_request(fetch);
     }
 
-    pub(super) fn end_backoffs(&mut self, now: Monotonic) {
+    pub(super) fn expire_backoffs(&mut self, now: Monotonic) {
         while let Some(&(deadline, key)) = self.cx.fetchers.backoffs.front()
             && deadline <= now
         {

@@ -198,8 +198,8 @@ enum BatchError {
 impl ReplicaManager {
     /// Handles one partition of the response to `fetch`. Returns the update for its log, if any.
     ///
-    /// `batches` are the complete batches of the partition's records; leave out a partial one at
-    /// the end. The response is ignored if the request did not contain the partition, or the
+    /// `batches` are the complete batches of the partition's records; omit a trailing partial
+    /// batch. The response is ignored if the request did not contain the partition, or the
     /// partition has changed since. O(batches + log brokers); it allocates only for a new leader
     /// epoch.
     #[must_use = "the partition is not fetched until its log is updated"]
@@ -322,7 +322,7 @@ impl ReplicaManager {
             partition.set_fetch_state(FetchState::Ready, cx);
         }
         if let Some(append) = append {
-            partition.adopt_leader_offsets(&append.response, cx);
+            partition.update_offsets_from_leader(&append.response, cx);
         }
         Ok(())
     }
@@ -349,10 +349,10 @@ impl ReplicaManager {
         }
         self.log_updated(update)?;
         let Some(partition) = self.partitions.get_mut(key) else { return Ok(()) };
-        // Adopt the leader's log start offset anyway: deleting records may free space for the
+        // Apply the leader's log start offset anyway: deleting records may free space for the
         // retry.
         if let Some(append) = not_appended.filter(|_| is_append) {
-            partition.adopt_leader_offsets(&append.response, &mut self.cx);
+            partition.update_offsets_from_leader(&append.response, &mut self.cx);
         }
         if partition.is_ready_for_fetch() {
             partition.back_off(&mut self.cx, now);
@@ -402,26 +402,26 @@ impl Partition {
         cx: &mut Context,
         now: Monotonic,
     ) -> Option<LogUpdate> {
-        // A deposed leader may have overwritten its log while it sent the response (KAFKA-18723).
+        // A former leader may have overwritten its log while it sent the response (KAFKA-18723).
         let leader_epoch = self.leader_epoch;
         let batches = batches.into_iter().take_while(|batch| batch.leader_epoch <= leader_epoch);
-        match plan_append(&self.log, response, batches) {
+        match validate_batches(&self.log, response, batches) {
             Ok(Some((operation, append))) => {
                 return Some(self.begin_update(operation, Some(append), cx));
             }
-            Ok(None) => self.adopt_leader_offsets(response, cx),
+            Ok(None) => self.update_offsets_from_leader(response, cx),
             Err(BatchError::Corrupt) => self.handle_error(ErrorCode::CorruptMessage, cx, now),
             Err(BatchError::Invalid(reason)) => self.mark_failed(reason, cx),
         }
         None
     }
 
-    /// Adopts the leader's high watermark and log start offset.
-    fn adopt_leader_offsets(&mut self, response: &FetchedPartition, cx: &mut Context) {
+    /// Updates the follower's high watermark and log start offset from the leader's response.
+    fn update_offsets_from_leader(&mut self, response: &FetchedPartition, cx: &mut Context) {
         let start_offset = self.log.start_offset();
         let advanced = self.track_changes(&mut cx.effects, |log, changes| {
             log.set_high_watermark(response.high_watermark, changes);
-            log.advance_start(response.log_start_offset, changes)
+            log.advance_start_offset(response.log_start_offset, changes)
         });
         if advanced.is_err() {
             self.mark_failed("the leader's log start offset is above the high watermark", cx);
@@ -472,7 +472,7 @@ impl Partition {
 }
 
 /// Validates the batches of a response against the log. Returns `None` if there are none.
-fn plan_append(
+fn validate_batches(
     log: &LogState,
     response: &FetchedPartition,
     batches: impl Iterator<Item = FetchedBatch>,
@@ -492,7 +492,7 @@ fn plan_append(
             && last_offset < batch.last_offset
             && batch.last_offset < i64::MAX;
         let entry = EpochEntry { epoch: batch.leader_epoch, start_offset: batch.base_offset };
-        if !latest_epoch.is_some_and(|latest| latest.covers(entry)) {
+        if !latest_epoch.is_some_and(|latest| latest.makes_redundant(entry)) {
             new_epochs.push(entry);
             latest_epoch = Some(entry);
         }
@@ -508,10 +508,11 @@ fn plan_append(
     // Deviation: Kafka replaces the log only if it is empty. A Kafka follower that has truncated to
     // the leader's log start offset then fails in every leader epoch, though it has no records
     // worth keeping.
-    let is_obsolete = log.start_offset().max(response.log_start_offset) >= log.end_offset();
+    let has_no_records_to_keep =
+        log.start_offset().max(response.log_start_offset) >= log.end_offset();
     let operation = if !overlaps {
         LogOperation::Append { batches: count }
-    } else if is_obsolete && last_offset >= log.end_offset() {
+    } else if has_no_records_to_keep && last_offset >= log.end_offset() {
         LogOperation::TruncateFully { start_offset, batches: count }
     } else {
         return Err(BatchError::Invalid("the first batch starts below the log end offset"));

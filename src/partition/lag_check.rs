@@ -7,7 +7,7 @@ use crate::time::Monotonic;
 use alloc::vec::Vec;
 use core::mem;
 
-/// The partitions that the next lag check visits, and its deadline.
+/// The partitions that the next lag check examines (the *watched* partitions), and its deadline.
 ///
 /// Checks run at fixed intervals, not at each follower's exact deadline. While the ISR is smaller
 /// than `min.insync.replicas`, the high watermark does not advance. A follower that reaches the

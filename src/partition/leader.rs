@@ -41,8 +41,8 @@ impl LeaderState {
 
     /// Fails all delayed operations.
     ///
-    /// Deviation: Kafka lets a `DeleteRecords` request time out when the leader is deposed or the
-    /// topic is deleted.
+    /// Deviation: Kafka lets a `DeleteRecords` request time out when the broker loses leadership or
+    /// the topic is deleted.
     pub(super) fn fail_delayed_operations(&mut self, error: ErrorCode, cx: &mut Context) {
         for list in [&mut self.delayed_produces, &mut self.delayed_deletes] {
             while let Some(operation) = cx.purgatory.pop_satisfied(list, i64::MAX) {
@@ -97,7 +97,8 @@ impl LeaderState {
 
 impl Partition {
     /// Advances a leader's high watermark, completes the delayed operations that the high or low
-    /// watermark now satisfies, and adds the partition to the next lag check if necessary.
+    /// watermark now satisfies, and adds the partition to the next lag check (Kafka:
+    /// `maybeShrinkIsr`) if necessary.
     ///
     /// Deviation: this runs after every event that can move a watermark. Kafka does not recompute
     /// the high watermark when `min.insync.replicas` is lowered, an ISR change is rejected, or a
@@ -121,8 +122,8 @@ impl Partition {
             cx.complete_satisfied(&mut leader.delayed_deletes, low_watermark);
         }
 
-        // The lag check watches the partition only if elapsed time or a change of a broker's state
-        // can affect it.
+        // The lag check includes the partition only if elapsed time or a change of a broker's state
+        // can affect the partition.
         let is_behind = |it: &RemoteReplica| it.is_in_isr && it.log_end_offset != end_offset;
         if !self.is_in_lag_check
             && (can_commit && high_watermark < end_offset

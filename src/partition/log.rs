@@ -17,8 +17,8 @@ pub struct LogState {
 
 /// What has changed in a partition since its last [`Effect::Changed`](super::Effect::Changed).
 ///
-/// The field docs name the `fetch::Change` to mark in the fetch session cache, if the cache uses
-/// change tracking.
+/// "Mark `X`" in the field docs means: pass `fetch::Change::X` to the fetch session cache, if the
+/// cache uses `fetch::ChangeTracking::On`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 #[allow(clippy::struct_excessive_bools, reason = "a set of independent flags")]
@@ -156,7 +156,7 @@ impl LogState {
 
     /// Raises the log start offset to `offset`; it never decreases. Only committed records are
     /// deleted.
-    pub(super) fn advance_start(
+    pub(super) fn advance_start_offset(
         &mut self,
         offset: i64,
         changes: &mut Changes,
@@ -193,7 +193,7 @@ impl LogState {
     pub(super) fn advance_start_to_end(&mut self, changes: &mut Changes) {
         let offset = self.end_offset;
         self.set_high_watermark(offset, changes);
-        let advanced = self.advance_start(offset, changes);
+        let advanced = self.advance_start_offset(offset, changes);
         debug_assert!(advanced.is_ok(), "the high watermark is there");
         // Remove the diverged epoch, which now has no records. Otherwise a later leader whose log
         // starts earlier would report a divergence, and truncate this log below its high watermark.

@@ -16,8 +16,7 @@ use crate::topic::{TopicIdPartition, TopicName};
 use alloc::vec::Vec;
 use core::mem;
 
-/// The leader's and the follower's decisions for the partitions of one broker. Kafka:
-/// `ReplicaManager`.
+/// The leader and follower logic for the partitions of one broker. Kafka: `ReplicaManager`.
 ///
 /// The [module](super) describes how a host drives it. A host may split its partitions among
 /// several managers. They share no state: call [`update_broker`](Self::update_broker) and
@@ -66,7 +65,7 @@ pub enum RemovalReason {
 pub struct ReplicationStats {
     /// The open partitions. Kafka: `PartitionCount`.
     pub partitions: usize,
-    /// The partitions that the next lag check visits.
+    /// The partitions that the next lag check (Kafka: `maybeShrinkIsr`) examines.
     pub watched_partitions: usize,
     /// The requests that wait for replication. Kafka: `NumDelayedOperations`.
     pub delayed_operations: usize,
@@ -129,10 +128,10 @@ impl ReplicaManager {
     }
 
     /// Updates the state of a broker, which may be this broker. `None` means that the broker is not
-    /// registered. O(partitions that the lag check watches), because a broker's state does not
-    /// affect idle partitions.
+    /// registered. O(partitions in the next lag check), because a broker's state does not affect
+    /// idle partitions.
     pub fn update_broker(&mut self, id: i32, state: Option<BrokerState<'_>>, now: Monotonic) {
-        let index = self.cx.brokers.intern(id);
+        let index = self.cx.brokers.find_or_insert(id);
         self.cx.brokers.get_mut(index).update(state);
         for position in 0..self.cx.lag_check.watched_partitions().len() {
             let key = self.cx.lag_check.watched_partitions().get(position);
@@ -184,8 +183,8 @@ impl ReplicaManager {
     }
 
     /// Removes a partition, if it is open, and fails its delayed operations. No
-    /// [`Effect::Changed`](super::Effect::Changed) follows: mark the partition in the fetch session
-    /// cache now. O(log partitions + delayed operations of the partition).
+    /// [`Effect::Changed`](super::Effect::Changed) follows: mark the partition as changed in the
+    /// fetch session cache now. O(log partitions + delayed operations of the partition).
     pub fn remove(&mut self, key: PartitionKey, reason: RemovalReason) {
         let Some(mut partition) = self.partitions.remove(key) else { return };
         tracing::info!(
@@ -222,11 +221,11 @@ impl ReplicaManager {
         self.cx.effects.is_checkpoint_due = false;
     }
 
-    /// Runs everything that is due: timeouts of delayed operations, the lag check, and expired
-    /// backoffs. A late call runs one lag check, however many intervals it has missed. An early
-    /// call is harmless.
+    /// Handles all expired deadlines: timeouts of delayed operations, the lag check that shrinks
+    /// ISRs, and backoffs. A late call runs one lag check, however many intervals it has missed. An
+    /// early call is harmless.
     ///
-    /// O(what is due); the lag check is O(watched partitions).
+    /// O(expired deadlines); the lag check is O(partitions that it examines).
     pub fn handle_timeout(&mut self, now: Monotonic) {
         if let Some(deadline) = self.cx.lag_check.deadline().filter(|deadline| *deadline <= now) {
             self.expire_delayed_operations(deadline);
@@ -234,7 +233,7 @@ impl ReplicaManager {
         }
         self.expire_delayed_operations(now);
         self.cx.alter_partition.handle_timeout(now);
-        self.end_backoffs(now);
+        self.expire_backoffs(now);
     }
 
     /// Whether a high watermark has moved, or a partition was opened or removed, since the last

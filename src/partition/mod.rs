@@ -86,9 +86,9 @@
 //!
 //! # Idle partitions
 //!
-//! A partition without writes costs no CPU time. The lag check visits only partitions in which a
-//! replica is behind. A leader with `fetch::ChangeTracking::On` skips the idle partitions of a
-//! follower's fetch session. One call to
+//! A partition without writes costs no CPU time. The lag check (Kafka: `maybeShrinkIsr`) examines
+//! only partitions in which a replica is behind. A leader with `fetch::ChangeTracking::On` skips
+//! the idle partitions of a follower's fetch session. One call to
 //! [`record_fetch_request`](ReplicaManager::record_fetch_request) keeps the follower in the ISRs of
 //! all those partitions. A follower builds its next request from only the
 //! [changed](FetchPartitions::changed) partitions.

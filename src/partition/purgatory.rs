@@ -44,8 +44,9 @@ impl DelayedOperation {
     }
 }
 
-/// A partition's delayed operations of one kind, by ascending required offset. It is a linked list
-/// whose nodes are stored in the [`Purgatory`], so that the partition needs no allocation for it.
+/// A partition's delayed operations of one kind, by ascending required offset. Kafka: `Watchers`.
+/// It is a linked list whose nodes are stored in the [`Purgatory`], so that the partition needs no
+/// allocation for the list.
 #[derive(Debug)]
 pub(super) struct WaitList {
     head: u32,

@@ -55,9 +55,10 @@ pub struct FetchRead {
     pub log_start_offset: i64,
     /// The offsets to read, a diverging epoch, or a preferred read replica.
     pub data: FetchData,
-    /// Whether a fetch session with change tracking must visit the partition again even if it is
-    /// not marked as changed: pass the flag on with `fetch::PartitionRead::with_revisit`. A
-    /// follower outside the ISR could otherwise never join the ISR.
+    /// Whether the next fetch of the session must read the partition even if it is not marked as
+    /// changed. This matters with `fetch::ChangeTracking::On`, where a session skips unchanged
+    /// partitions: pass the flag to `fetch::PartitionRead::with_revisit`. A follower outside the
+    /// ISR could otherwise never join the ISR.
     pub revisit: bool,
 }
 
@@ -147,8 +148,8 @@ impl ReplicaManager {
     /// Records that a follower sent a fetch request. The request counts as a fetch of each idle
     /// partition that it did not read. O(log brokers).
     ///
-    /// With change tracking, call this after the first read of *every* request of a follower, even
-    /// one that visits no partition. Without change tracking, never call it.
+    /// With `fetch::ChangeTracking::On`, call this after the first read of *every* request of a
+    /// follower, even a request that reads no partition. Without change tracking, never call it.
     ///
     /// Deviation: Kafka reads every partition of the session instead. If a follower drops an idle
     /// partition from its session and still fetches other partitions, it leaves the dropped
@@ -179,11 +180,11 @@ impl ReplicaManager {
         let data = if let Some(replica_id) = preferred {
             FetchData::PreferredReadReplica(replica_id)
         } else {
-            let limit = partition.max_fetchable_offset(fetch.last_stable_offset);
-            partition.fetch_data(fetch.fetch_offset..limit, fetch.last_fetched_epoch)?
+            let max_offset = partition.max_fetchable_offset(fetch.last_stable_offset);
+            partition.fetch_data(fetch.fetch_offset..max_offset, fetch.last_fetched_epoch)?
         };
-        // Set `revisit`: the selection depends on the followers' offsets, whose changes cause no
-        // `Effect::Changed`.
+        // Set `revisit`, so that the next fetch reads the partition: the replica selection depends
+        // on the followers' offsets, whose changes cause no `Effect::Changed`.
         Ok(partition.fetch_read(data, rack.is_some()))
     }
 
@@ -201,7 +202,7 @@ impl ReplicaManager {
         let needs_leader = request.replica_id != DEBUGGING_REPLICA_ID;
         let partition = self.checked_partition(key, request.current_leader_epoch, needs_leader)?;
         let log = &partition.log;
-        let (limit, is_limit_stale) = match partition.leader() {
+        let (max_offset, is_high_watermark_stale) = match partition.leader() {
             Some(leader) if request.replica_id == CONSUMER_REPLICA_ID => (
                 partition.max_fetchable_offset(request.last_stable_offset),
                 log.high_watermark() < leader.epoch_start_offset,
@@ -213,12 +214,12 @@ impl ReplicaManager {
                 let epoch = log.epochs().epoch_for_offset(log.start_offset());
                 OffsetAndEpoch::new(log.start_offset(), epoch.unwrap_or(-1))
             }
-            OffsetSpec::Found(Some(found)) if found.offset < limit => found,
-            _ if is_limit_stale && request.version < 5 => {
+            OffsetSpec::Found(Some(found)) if found.offset < max_offset => found,
+            _ if is_high_watermark_stale && request.version < 5 => {
                 return Err(PartitionError::LeaderNotAvailable);
             }
-            _ if is_limit_stale => return Err(PartitionError::OffsetNotAvailable),
-            OffsetSpec::Latest => OffsetAndEpoch::new(limit, partition.leader_epoch),
+            _ if is_high_watermark_stale => return Err(PartitionError::OffsetNotAvailable),
+            OffsetSpec::Latest => OffsetAndEpoch::new(max_offset, partition.leader_epoch),
             OffsetSpec::Found(_) => return Ok(None),
         };
         let epoch = if request.version < 4 { -1 } else { found.epoch };
@@ -302,9 +303,9 @@ impl Partition {
         follower.record_fetch(fetch, broker, self.log.end_offset(), now);
 
         // The previous leader may have committed anything below the epoch's start (KAFKA-7128).
-        let possibly_committed_end = self.log.high_watermark().max(leader.epoch_start_offset);
+        let min_offset_to_join_isr = self.log.high_watermark().max(leader.epoch_start_offset);
         if !follower.is_in_isr
-            && fetch.fetch_offset >= possibly_committed_end
+            && fetch.fetch_offset >= min_offset_to_join_isr
             && follower.is_isr_eligible(broker)
         {
             self.propose_isr(|it| it.is_in_isr || it.id == fetch.replica_id, cx);

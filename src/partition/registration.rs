@@ -1,4 +1,5 @@
-//! Changes of role: the controller's registration of a partition, applied to this broker's replica.
+//! Leadership changes: applying a `PartitionRegistration` to this broker's replica. Kafka:
+//! `Partition.makeLeader`, `Partition.makeFollower`.
 
 use super::effect::QueuedEffect;
 use super::fetcher::FetchState;
@@ -53,7 +54,7 @@ pub enum Transition {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Error)]
 #[non_exhaustive]
 pub enum RegistrationError {
-    /// The key belongs to a partition that has been removed.
+    /// The [`PartitionKey`] belongs to a partition that has been removed.
     #[error("the partition is not open on this broker")]
     NotOpen,
     /// This broker id is among the replicas twice.
@@ -72,13 +73,13 @@ pub enum RegistrationError {
 }
 
 /// The replicas and the ISR of a valid registration, both sorted.
-struct Assignment {
+struct SortedReplicaLists {
     replicas: Vec<i32>,
     isr: Vec<i32>,
 }
 
 impl Registration<'_> {
-    fn validate(&self, partition: &Partition) -> Result<Assignment, RegistrationError> {
+    fn validate(&self, partition: &Partition) -> Result<SortedReplicaLists, RegistrationError> {
         let [replicas, isr] = [self.replicas, self.isr].map(|ids| {
             let mut ids = ids.to_vec();
             sort(&mut ids);
@@ -100,7 +101,7 @@ impl Registration<'_> {
         {
             return Err(RegistrationError::InvalidLeaderEpoch(self.leader_epoch));
         }
-        Ok(Assignment { replicas, isr })
+        Ok(SortedReplicaLists { replicas, isr })
     }
 }
 
@@ -124,8 +125,8 @@ impl ReplicaManager {
     ) -> Result<Transition, RegistrationError> {
         let cx = &mut self.cx;
         let partition = self.partitions.get_mut(key).ok_or(RegistrationError::NotOpen)?;
-        let assignment = registration.validate(partition)?;
-        if !assignment.replicas.contains(&cx.broker_id) {
+        let lists = registration.validate(partition)?;
+        if !lists.replicas.contains(&cx.broker_id) {
             self.remove(key, RemovalReason::NotReplica);
             return Ok(Transition::Removed);
         }
@@ -148,7 +149,7 @@ impl ReplicaManager {
             partition.leave_fetcher(cx);
         }
         let transition = if registration.leader_id == Some(cx.broker_id) {
-            partition.make_leader(registration, &assignment, cx, now);
+            partition.make_leader(registration, &lists, cx, now);
             Transition::Leader
         } else {
             partition.make_follower(registration, cx);
@@ -162,7 +163,7 @@ impl Partition {
     fn make_leader(
         &mut self,
         registration: &Registration<'_>,
-        assignment: &Assignment,
+        lists: &SortedReplicaLists,
         cx: &mut Context,
         now: Monotonic,
     ) {
@@ -181,8 +182,8 @@ impl Partition {
         if !self.is_leader() {
             self.role = Role::Leader(LeaderState::new());
         }
-        self.set_replicas(&assignment.replicas, cx);
-        self.set_isr(&assignment.isr, cx);
+        self.set_replicas(&lists.replicas, cx);
+        self.set_isr(&lists.isr, cx);
 
         let end_offset = self.log.end_offset();
         if let Role::Leader(leader) = &mut self.role {
@@ -213,8 +214,9 @@ impl Partition {
             self.join_fetcher(cx);
         }
 
-        let is_leaving = cx.is_shutting_down && !registration.isr.contains(&cx.broker_id);
-        if is_leaving || registration.leader_id.is_none() {
+        let is_shutting_down_outside_isr =
+            cx.is_shutting_down && !registration.isr.contains(&cx.broker_id);
+        if is_shutting_down_outside_isr || registration.leader_id.is_none() {
             self.set_fetch_state(FetchState::Stopped, cx);
         } else if is_new_epoch {
             // A follower whose log has leader epochs truncates only when its leader reports a
@@ -247,7 +249,9 @@ impl Partition {
         }
         let followers = ids.map(|id| {
             let existing = leader.follower_index(id).and_then(|index| leader.followers.get(index));
-            existing.copied().unwrap_or_else(|| RemoteReplica::new(id, cx.brokers.intern(id)))
+            existing
+                .copied()
+                .unwrap_or_else(|| RemoteReplica::new(id, cx.brokers.find_or_insert(id)))
         });
         leader.followers = followers.collect();
         self.track_changes(&mut cx.effects, |_, changes| changes.leadership = true);

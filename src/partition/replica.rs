@@ -4,11 +4,12 @@ use super::brokers::{Broker, BrokerIndex, NO_BROKER_EPOCH};
 use super::read::FollowerFetch;
 use crate::time::Monotonic;
 
-/// The time of an event that has not happened. Kafka uses 0, but a monotonic clock may start at 0.
+/// The sentinel for the time of an event that has not happened. Kafka uses 0, but a monotonic clock
+/// may start at 0.
 const NEVER: Monotonic = Monotonic::from_millis(i64::MIN);
 
 /// The log start offset and log end offset of a follower that has not fetched. It is below every
-/// real offset, so it holds back the high watermark and the low watermark.
+/// real offset, so it keeps the high watermark and the low watermark from advancing.
 const UNKNOWN_OFFSET: i64 = -1;
 
 /// The leader's state of a follower. Kafka: `Replica`, `ReplicaState`.
@@ -25,8 +26,8 @@ pub struct RemoteReplica {
     pub(super) is_in_isr: bool,
     /// Whether the pending ISR change adds this follower.
     pub(super) is_joining_isr: bool,
-    /// Whether the last fetch was at the log end offset, and nothing has been appended since. A
-    /// fetch session with change tracking skips an idle partition.
+    /// Whether the last fetch was at the log end offset, and nothing has been appended since. With
+    /// `fetch::ChangeTracking::On`, a fetch session does not read an idle partition.
     is_idle: bool,
 }
 

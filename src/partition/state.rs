@@ -38,7 +38,7 @@ pub struct Partition {
     /// The changes that the queued [`Effect::Changed`](super::Effect::Changed) will report, if one
     /// is queued.
     pub(super) pending_changes: Changes,
-    /// Whether the lag check has this partition on its list.
+    /// Whether the next lag check (Kafka: `maybeShrinkIsr`) includes this partition.
     pub(super) is_in_lag_check: bool,
 }
 
@@ -93,8 +93,8 @@ impl Partition {
 
     /// The high watermark, if this broker leads in `leader_epoch`.
     ///
-    /// Use this method to report to a coordinator what is committed. A follower's high watermark
-    /// may cover records that have replaced the coordinator's records (KAFKA-20634).
+    /// Use this method to report the committed offset to a coordinator. On a follower, the records
+    /// below the high watermark may have replaced the coordinator's records (KAFKA-20634).
     pub fn high_watermark_as_leader(&self, leader_epoch: i32) -> Option<i64> {
         (self.is_leader() && self.leader_epoch == leader_epoch).then(|| self.log.high_watermark())
     }

@@ -12,14 +12,14 @@ use core::ops::Range;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_enums, reason = "a write waits for replication or does not")]
 pub enum Acks {
-    /// `acks=0` or `acks=1`: once it is appended. No effect follows.
+    /// `acks=0` or `acks=1`: once the write is appended. No response effect follows.
     Leader,
-    /// `acks=all`: once it is committed. Exactly one
+    /// `acks=all`: once the write is committed. Exactly one
     /// [`Effect::ProduceResponse`](super::Effect::ProduceResponse) follows.
     All {
         /// The id for the response. The partitions of one request may share it.
         request: RequestId,
-        /// How long the write may wait. With 0 or less it times out unless it is committed at once.
+        /// The request timeout. With 0 or less, the write times out unless it is committed at once.
         timeout_ms: i32,
     },
 }
@@ -43,7 +43,7 @@ impl Acks {
     }
 }
 
-/// An append that the leader has approved, and the host has yet to write. Dropping it changes
+/// An append that the leader has validated, and the host has yet to write. Dropping it changes
 /// nothing.
 ///
 /// Until it is passed to [`ReplicaManager::appended`] or [`ReplicaManager::duplicate`], do not
@@ -195,7 +195,7 @@ impl ReplicaManager {
         let start_offset = offset.max(partition.log.start_offset());
         let initial_low_watermark = leader.low_watermark(start_offset, &self.cx.brokers);
         partition.track_changes(&mut self.cx.effects, |log, changes| {
-            log.advance_start(offset, changes)
+            log.advance_start_offset(offset, changes)
         })?;
 
         let kind = DelayedOperationKind::DeleteRecords { initial_low_watermark };
@@ -219,7 +219,7 @@ impl ReplicaManager {
     ) -> Result<(), PartitionError> {
         let partition = self.partitions.get_mut(key).ok_or(PartitionError::NotOpen)?;
         partition.track_changes(&mut self.cx.effects, |log, changes| {
-            log.advance_start(offset, changes)
+            log.advance_start_offset(offset, changes)
         })?;
         partition.include_in_next_fetch(&mut self.cx);
         Ok(())

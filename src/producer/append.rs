@@ -1,4 +1,4 @@
-//! An append between its validation and its commit.
+//! A log append between its validation and its commit, which applies it to the producer state.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -31,7 +31,7 @@ pub struct Append {
     pub(super) revision: u64,
     /// The offset after the last batch; below 0 without batches.
     pub(super) end_offset: i64,
-    pub(super) staged: StagedChanges,
+    pub(super) pending: PendingChanges,
 }
 
 impl Append {
@@ -43,7 +43,7 @@ impl Append {
             transaction_version: None,
             revision,
             end_offset: -1,
-            staged: StagedChanges::Nothing,
+            pending: PendingChanges::Empty,
         }
     }
 
@@ -70,11 +70,11 @@ impl Append {
         if self.end_offset < 0 { None } else { Some(self.end_offset) }
     }
 
-    /// The staged copies of the changed producers, if there is more than one batch.
-    pub(super) fn buffer(&self) -> Option<&StagingBuffer> {
-        match &self.staged {
-            StagedChanges::Many(buffer) => Some(buffer),
-            StagedChanges::Nothing | StagedChanges::One(_) => None,
+    /// The updated copies of the changed producers, if there is more than one batch.
+    pub(super) fn buffer(&self) -> Option<&MultiBatchBuffer> {
+        match &self.pending {
+            PendingChanges::MultiBatch(buffer) => Some(buffer),
+            PendingChanges::Empty | PendingChanges::SingleBatch(_) => None,
         }
     }
 }
@@ -113,7 +113,7 @@ impl<'a> HeldAppend<'a> {
     /// # Errors
     /// [`ProducerAppendError`].
     pub fn push(&mut self, batch: &ProducerBatch) -> Result<ProducerVerdict, ProducerAppendError> {
-        if matches!(self.append.staged, StagedChanges::One(_)) {
+        if matches!(self.append.pending, PendingChanges::SingleBatch(_)) {
             let buffer = self.states.spare_buffer.take().unwrap_or_default();
             self.states.move_to_buffer(&mut self.append, buffer);
         }
@@ -134,12 +134,12 @@ impl<'a> HeldAppend<'a> {
 
 /// An append's pending changes to the producer state.
 #[derive(Debug)]
-pub(super) enum StagedChanges {
-    Nothing,
+pub(super) enum PendingChanges {
+    Empty,
     /// One batch, the usual case, is applied in place.
-    One(PackedBatch),
+    SingleBatch(PackedBatch),
     /// Several batches are applied to copies of the entries.
-    Many(Box<StagingBuffer>),
+    MultiBatch(Box<MultiBatchBuffer>),
 }
 
 /// An accepted batch. It is packed to keep `Append` small, since `commit` takes the append by
@@ -247,8 +247,8 @@ impl PackedBatch {
 
 /// Copies of the producers that an append of several batches changes.
 #[derive(Debug, Default)]
-pub(super) struct StagingBuffer {
-    pub(super) producers: Vec<StagedProducer>,
+pub(super) struct MultiBatchBuffer {
+    pub(super) producers: Vec<UpdatedProducer>,
     /// Each producer's index in `producers`.
     by_id: HashMap<i64, usize, FixedState>,
     /// The number of new producers in `producers`.
@@ -260,7 +260,7 @@ pub(super) struct StagingBuffer {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct StagedProducer {
+pub(super) struct UpdatedProducer {
     pub(super) id: i64,
     pub(super) slot: Option<u32>,
     pub(super) entry: ProducerEntry,
@@ -268,22 +268,22 @@ pub(super) struct StagedProducer {
     pub(super) verification_guard: Option<Guard>,
 }
 
-/// The capacity that each list of a [`StagingBuffer`] retains for the next append.
+/// The capacity that each list of a [`MultiBatchBuffer`] retains for the next append.
 const RETAINED_CAPACITY: usize = 1024;
 
-impl StagingBuffer {
-    /// The staged copy of a producer.
-    pub(super) fn find(&self, producer_id: i64) -> Option<&StagedProducer> {
+impl MultiBatchBuffer {
+    /// Returns the updated copy of a producer.
+    pub(super) fn find(&self, producer_id: i64) -> Option<&UpdatedProducer> {
         self.producers.get(*self.by_id.get(&producer_id)?)
     }
 
-    /// Applies a batch to the staged copy of its producer. `committed` is the producer's entry
+    /// Applies a batch to the updated copy of its producer. `committed` is the producer's entry
     /// before the append.
     pub(super) fn push(&mut self, packed: &PackedBatch, committed: &ProducerEntry) {
         let (id, batch, slot, verification_guard) =
             (packed.producer_id, packed.batch(), packed.slot(), packed.verification_guard);
         let at = *self.by_id.entry(id).or_insert_with(|| {
-            self.producers.push(StagedProducer {
+            self.producers.push(UpdatedProducer {
                 id,
                 slot,
                 entry: *committed,
@@ -296,16 +296,16 @@ impl StagingBuffer {
             return;
         };
         producer.verification_guard = verification_guard.or(producer.verification_guard);
-        producer.entry.stage_epoch(&batch, committed);
-        let is_known = isize::from(producer.slot.is_some());
+        producer.entry.set_pending_epoch(&batch, committed);
+        let is_existing_producer = isize::from(producer.slot.is_some());
         match producer.entry.apply(&batch) {
             TransactionChange::Unchanged => {}
             TransactionChange::Started => {
-                self.open_transactions_delta += is_known;
+                self.open_transactions_delta += is_existing_producer;
                 self.started_transactions.push(OngoingTransaction::from_first_batch(&batch));
             }
             TransactionChange::Completed(completed) => {
-                self.open_transactions_delta -= is_known;
+                self.open_transactions_delta -= is_existing_producer;
                 self.completed_transactions.push(completed);
             }
         }

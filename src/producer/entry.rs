@@ -21,8 +21,9 @@ pub(super) const NO_OFFSET: i64 = -1;
 /// The state of one producer: Kafka's `ProducerStateEntry`.
 ///
 /// A plain value of about 150 bytes. Hosts that keep producers in their own storage read the entry
-/// with [`from_bytes`](Self::from_bytes), validate a batch with [`judge`](super::judge()), update
-/// the entry with [`apply`](Self::apply), and write it atomically with the batch.
+/// with [`from_bytes`](Self::from_bytes), validate a batch with the function
+/// [`judge`](super::judge()), update the entry with [`apply`](Self::apply), and write it atomically
+/// with the batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(
@@ -180,14 +181,14 @@ impl ProducerEntry {
         }
     }
 
-    /// Sets the epoch of this staged entry to the epoch of `batch`, which is about to be applied.
-    /// `committed` is the producer's entry before the append.
+    /// Sets the epoch of this updated copy of an entry to the epoch of `batch`, which is about to
+    /// be applied. `committed` is the producer's entry before the append.
     ///
     /// The batches of one append may change the epoch and then change it back to the committed
     /// epoch. The cached batches of `committed` are then restored, as in Kafka, which merges the
-    /// staged entry into the committed entry. This happens only on a follower whose leader had lost
-    /// its producer state.
-    pub(super) fn stage_epoch(&mut self, batch: &ProducerBatch, committed: &Self) {
+    /// updated entry into the committed entry. This happens only on a follower whose leader had
+    /// lost its producer state.
+    pub(super) fn set_pending_epoch(&mut self, batch: &ProducerBatch, committed: &Self) {
         let is_empty_marker = matches!(batch.content, Content::EmptiedMarker { .. });
         if self.epoch != batch.producer_epoch && !is_empty_marker {
             self.set_epoch(batch.producer_epoch);
@@ -232,7 +233,7 @@ impl From<Malformed> for ProducerEntryError {
 
 /// Serialization.
 impl ProducerEntry {
-    /// Serializes the entry, with all batches of its window, to about 20 to 60 bytes. Every later
+    /// Serializes the entry, with all its cached batches, to about 20 to 60 bytes. Every later
     /// release can read these bytes.
     ///
     /// ```
@@ -313,7 +314,7 @@ impl ProducerEntry {
         }
     }
 
-    /// The base against which the first batch of the window is delta-encoded.
+    /// The base against which the first cached batch is delta-encoded.
     const fn delta_base(&self) -> CachedBatch {
         CachedBatch {
             last_sequence: -1,
@@ -389,15 +390,15 @@ pub struct BatchWindow {
     last_sequences: [i32; WINDOW],
     /// The ring position of the next batch. With fewer than five batches, all batches are at lower
     /// positions.
-    next: u8,
+    next_position: u8,
     len: u8,
     offset_deltas: [i32; WINDOW],
-    ends: [BatchEnd; WINDOW],
+    offsets_and_timestamps: [OffsetAndTimestamp; WINDOW],
 }
 
-/// The end of a batch: its last offset, and its timestamp in ms.
+/// The last offset of a batch, and its timestamp in ms.
 #[derive(Clone, Copy)]
-struct BatchEnd {
+struct OffsetAndTimestamp {
     offset: i64,
     timestamp: i64,
 }
@@ -406,10 +407,10 @@ impl BatchWindow {
     /// No batches.
     pub const EMPTY: Self = Self {
         last_sequences: [0; WINDOW],
-        next: 0,
+        next_position: 0,
         len: 0,
         offset_deltas: [0; WINDOW],
-        ends: [BatchEnd { offset: 0, timestamp: 0 }; WINDOW],
+        offsets_and_timestamps: [OffsetAndTimestamp { offset: 0, timestamp: 0 }; WINDOW],
     };
 
     /// The number of batches, 0 to 5.
@@ -431,17 +432,17 @@ impl BatchWindow {
         if !self.last_sequences.contains(&last_sequence) {
             return None;
         }
-        // Read `ends` at all positions, and mask out the positions that do not match. The CPU then
-        // loads their cache lines in parallel, before the match is known.
-        let (mut matches, mut end) = (0_u32, BatchEnd { offset: 0, timestamp: 0 });
+        // Read `offsets_and_timestamps` at all positions, and mask out the positions that do not
+        // match. The CPU then loads their cache lines in parallel, before the match is known.
+        let (mut matches, mut stored) = (0_u32, OffsetAndTimestamp { offset: 0, timestamp: 0 });
         for position in 0..WINDOW {
             if let (Some(&last), Some(it)) =
-                (self.last_sequences.get(position), self.ends.get(position))
+                (self.last_sequences.get(position), self.offsets_and_timestamps.get(position))
             {
                 let is_match = last == last_sequence;
                 matches |= u32::from(is_match) << position;
-                end.offset |= it.offset & -i64::from(is_match);
-                end.timestamp |= it.timestamp & -i64::from(is_match);
+                stored.offset |= it.offset & -i64::from(is_match);
+                stored.timestamp |= it.timestamp & -i64::from(is_match);
             }
         }
         if !matches.is_power_of_two() {
@@ -450,9 +451,9 @@ impl BatchWindow {
         let position = matches.trailing_zeros() as usize;
         let batch = CachedBatch {
             last_sequence,
-            last_offset: end.offset,
+            last_offset: stored.offset,
             offset_delta: *self.offset_deltas.get(position)?,
-            timestamp: Timestamp::from_millis(end.timestamp),
+            timestamp: Timestamp::from_millis(stored.timestamp),
         };
         (position < self.len() && batch.first_sequence() == first_sequence).then_some(batch)
     }
@@ -487,21 +488,24 @@ impl BatchWindow {
         (0..self.len()).rev().filter_map(|age| self.batch_at(self.position(age)))
     }
 
-    /// Appends a batch. If the window is full, the oldest batch is dropped.
+    /// Appends a batch. If five batches are cached, the oldest batch is dropped.
     #[inline]
     pub fn push(&mut self, batch: CachedBatch) {
-        let at = usize::from(self.next);
+        let at = usize::from(self.next_position);
         let fields = (
             self.last_sequences.get_mut(at),
             self.offset_deltas.get_mut(at),
-            self.ends.get_mut(at),
+            self.offsets_and_timestamps.get_mut(at),
         );
-        if let (Some(sequence), Some(delta), Some(end)) = fields {
+        if let (Some(sequence), Some(delta), Some(stored)) = fields {
             *sequence = batch.last_sequence;
             *delta = batch.offset_delta;
-            *end = BatchEnd { offset: batch.last_offset, timestamp: batch.timestamp.as_millis() };
+            *stored = OffsetAndTimestamp {
+                offset: batch.last_offset,
+                timestamp: batch.timestamp.as_millis(),
+            };
         }
-        self.next = if at + 1 == WINDOW { 0 } else { self.next + 1 };
+        self.next_position = if at + 1 == WINDOW { 0 } else { self.next_position + 1 };
         if self.len() < WINDOW {
             self.len += 1;
         }
@@ -509,23 +513,23 @@ impl BatchWindow {
 
     /// Drops all batches.
     pub const fn clear(&mut self) {
-        (self.next, self.len) = (0, 0);
+        (self.next_position, self.len) = (0, 0);
     }
 
     /// The batch at that position of the ring.
     fn batch_at(&self, position: usize) -> Option<CachedBatch> {
-        let end = self.ends.get(position)?;
+        let stored = self.offsets_and_timestamps.get(position)?;
         Some(CachedBatch {
             last_sequence: *self.last_sequences.get(position)?,
-            last_offset: end.offset,
+            last_offset: stored.offset,
             offset_delta: *self.offset_deltas.get(position)?,
-            timestamp: Timestamp::from_millis(end.timestamp),
+            timestamp: Timestamp::from_millis(stored.timestamp),
         })
     }
 
     /// The position in the ring of the batch of that age. The newest has age 0.
     const fn position(&self, age: usize) -> usize {
-        let position = self.next as usize + WINDOW - 1 - age;
+        let position = self.next_position as usize + WINDOW - 1 - age;
         if position >= WINDOW { position - WINDOW } else { position }
     }
 }

@@ -112,7 +112,8 @@ impl ProducerStates {
     }
 }
 
-/// A min-heap of producers by timestamp, kept only for a partition that has reached its limit.
+/// A min-heap of producers by timestamp, kept only for a partition that has reached its limit on
+/// producers.
 ///
 /// Appends raise timestamps all the time, so the heap is updated lazily: an entry may be older than
 /// the producer's timestamp, and is corrected when it reaches the top. An entry is pushed only for

@@ -26,7 +26,8 @@ use crate::time::Timestamp;
 pub struct ExportedProducers {
     /// The producers, by ascending id.
     pub producers: Vec<ProducerRow>,
-    /// The transactions that have no marker or whose completion is not confirmed, by first offset.
+    /// The transactions that have no marker, or for which `confirm_completed` has not been called,
+    /// by first offset.
     pub ongoing: Vec<OngoingTransaction>,
     /// The completed transactions for which `confirm_completed` has not been called, in log order.
     pub unconfirmed: Vec<CompletedTransaction>,
@@ -38,7 +39,7 @@ pub struct ExportedProducers {
     pub next_guard: Guard,
     /// The end, exclusive, of the log prefix that the state covers.
     pub map_end_offset: i64,
-    /// The value of `map_end_offset` once all completed transactions are confirmed.
+    /// The value of `map_end_offset` once `confirm_completed` was called for all of `unconfirmed`.
     pub end_offset: i64,
     /// The offsets of the snapshot files, ascending.
     pub snapshots: Vec<i64>,
@@ -83,7 +84,7 @@ pub enum ProducerStateError {
     #[error("the verification of producer {producer_id} with guard {guard} is not possible")]
     Verification { producer_id: i64, guard: u64 },
     /// An offset is negative, or the map end offset differs from the end offset although no
-    /// transaction is unconfirmed.
+    /// transaction awaits `confirm_completed`.
     #[error("offset {offset} is not possible")]
     Offset { offset: i64 },
 }
@@ -109,8 +110,8 @@ impl ProducerStates {
                 let position = None;
                 state.ongoing.push(OngoingTransaction { first_offset, producer_id, position });
             }
-            let heard_of = entry.last_timestamp();
-            state.producers.push(ProducerRow { producer_id, entry, heard_of });
+            let last_seen = entry.last_timestamp();
+            state.producers.push(ProducerRow { producer_id, entry, heard_of: last_seen });
         }
         state.producers.sort_unstable_by_key(|row| row.producer_id);
         state.ongoing.sort_unstable_by_key(|transaction| transaction.first_offset);
@@ -125,8 +126,9 @@ impl ProducerStates {
             let (producer_id, entry) = (self.table.id(slot)?, *self.table.entry(slot)?);
             let is_open = entry.current_transaction().is_some();
             let timestamp = self.table.timestamp(slot).filter(|_| uses_append_time && !is_open);
-            let heard_of = timestamp.map_or_else(|| entry.last_timestamp(), Timestamp::from_millis);
-            Some(ProducerRow { producer_id, entry, heard_of })
+            let last_seen =
+                timestamp.map_or_else(|| entry.last_timestamp(), Timestamp::from_millis);
+            Some(ProducerRow { producer_id, entry, heard_of: last_seen })
         });
         let mut verifications: Vec<_> = { self.verifications.iter() }
             .map(|(producer_id, verification)| (producer_id, *verification))
@@ -139,8 +141,8 @@ impl ProducerStates {
             unreplicated: self.transactions.unreplicated().copied().collect(),
             verifications,
             next_guard: self.verifications.next_guard(),
-            map_end_offset: self.confirmed_end_offset,
-            end_offset: self.end_offset,
+            map_end_offset: self.map_end_offset,
+            end_offset: self.pending_map_end_offset,
             snapshots: self.snapshots.iter().collect(),
             last_snapshot_offset: self.snapshots.last_taken(),
         }
@@ -157,15 +159,15 @@ impl ProducerStates {
     ) -> Result<Self, ProducerStateError> {
         state.check()?;
         let mut states = Self::new(config.with_first_guard(state.next_guard));
-        for &ProducerRow { producer_id, entry, heard_of } in &state.producers {
-            let timestamp = expiry_timestamp(&states.config, &entry, heard_of);
+        for &ProducerRow { producer_id, entry, heard_of: last_seen } in &state.producers {
+            let timestamp = expiry_timestamp(&states.config, &entry, last_seen);
             states.table.insert(producer_id, &entry, timestamp);
         }
         for &transaction in &state.ongoing {
             states.transactions.start(transaction);
         }
         for &completed in &state.unconfirmed {
-            states.transactions.end(completed);
+            states.transactions.add_completed(completed);
         }
         // In marker order, as they were originally added.
         let mut unreplicated = state.unreplicated.clone();
@@ -176,8 +178,8 @@ impl ProducerStates {
         for &(producer_id, verification) in &state.verifications {
             states.verifications.insert(producer_id, verification);
         }
-        states.end_offset = state.end_offset;
-        states.confirmed_end_offset = state.map_end_offset;
+        states.pending_map_end_offset = state.end_offset;
+        states.map_end_offset = state.map_end_offset;
         states.snapshots.set_offsets(state.snapshots.iter().copied());
         states.snapshots.set_last_taken(state.last_snapshot_offset);
         Ok(states)
@@ -245,8 +247,8 @@ impl ExportedProducers {
                 match_ongoing(producer.producer_id, first_offset)?;
             }
         }
-        for ended in &self.unconfirmed {
-            let &CompletedTransaction { producer_id, first_offset, last_offset, .. } = ended;
+        for completed in &self.unconfirmed {
+            let &CompletedTransaction { producer_id, first_offset, last_offset, .. } = completed;
             match_ongoing(producer_id, first_offset)?;
             check_offset_range(producer_id, first_offset, last_offset)?;
         }

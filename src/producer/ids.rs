@@ -88,9 +88,9 @@ impl ProducerIdBlock {
 #[derive(Clone, Debug, Default)]
 #[doc(alias("ProducerIdManager", "RPCProducerIdManager"))]
 pub struct ProducerIds {
-    current: Option<ProducerIdBlock>,
+    current_block: Option<ProducerIdBlock>,
     next_id: i64,
-    next: Option<ProducerIdBlock>,
+    next_block: Option<ProducerIdBlock>,
     /// Whether a block was requested and is not in use yet.
     is_requesting: bool,
     /// Whether the host has yet to send the block request.
@@ -103,9 +103,9 @@ impl ProducerIds {
     /// Creates an allocator without ids. The first call of [`take`](Self::take) requests a block.
     pub const fn new() -> Self {
         Self {
-            current: None,
+            current_block: None,
             next_id: 0,
-            next: None,
+            next_block: None,
             is_requesting: false,
             must_request: false,
             backoff_until: None,
@@ -118,14 +118,14 @@ impl ProducerIds {
     /// `COORDINATOR_LOAD_IN_PROGRESS` if the next block has not arrived. The client retries.
     #[doc(alias = "generateProducerId")]
     pub fn take(&mut self, now: Monotonic) -> Result<i64, ErrorCode> {
-        if self.current.is_none_or(|block| self.next_id >= block.end)
-            && let Some(next) = self.next.take()
+        if self.current_block.is_none_or(|block| self.next_id >= block.end)
+            && let Some(next) = self.next_block.take()
         {
-            self.current = Some(next);
+            self.current_block = Some(next);
             self.next_id = next.first;
             self.is_requesting = false;
         }
-        let Some(block) = self.current.filter(|block| self.next_id < block.end) else {
+        let Some(block) = self.current_block.filter(|block| self.next_id < block.end) else {
             self.request_block(now);
             return Err(ErrorCode::CoordinatorLoadInProgress);
         };
@@ -139,7 +139,7 @@ impl ProducerIds {
 
     fn request_block(&mut self, now: Monotonic) {
         let is_backing_off = self.backoff_until.is_some_and(|until| now < until);
-        if !self.is_requesting && self.next.is_none() && !is_backing_off {
+        if !self.is_requesting && self.next_block.is_none() && !is_backing_off {
             (self.is_requesting, self.must_request) = (true, true);
         }
     }
@@ -154,11 +154,11 @@ impl ProducerIds {
     /// Handles a granted block. A block that starts before the end of the current block is treated
     /// as a failed request, as some of its ids may be in use.
     pub fn granted(&mut self, block: ProducerIdBlock, now: Monotonic) {
-        if self.current.is_some_and(|current| block.first < current.end) {
+        if self.current_block.is_some_and(|current| block.first < current.end) {
             self.refused(now);
             return;
         }
-        self.next = Some(block);
+        self.next_block = Some(block);
         self.backoff_until = None;
     }
 

@@ -8,7 +8,8 @@ use core::mem;
 
 use foldhash::fast::FixedState;
 
-/// A hash table from the hashes of keys to slots. The keys themselves are in the slots.
+/// A hash table from the hashes of keys to slots, which are indexes into a separate array. The keys
+/// themselves are in the slots.
 ///
 /// Open addressing with linear probing. A lookup in a large table usually reads one cache line: a
 /// bucket has both hash and slot, and a key is compared only if all 32 bits of its hash match.

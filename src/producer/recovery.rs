@@ -81,15 +81,16 @@ pub enum ProducerLoadError {
 /// Snapshots and truncation.
 impl ProducerStates {
     /// The offset at which a snapshot should be written. `None` if the last snapshot is up to date,
-    /// or a completed transaction is not confirmed.
+    /// or a completed transaction still awaits [`confirm_completed`](Self::confirm_completed).
     ///
     /// Kafka writes a snapshot when a segment is rolled (after
     /// [`set_map_end_offset`](Self::set_map_end_offset) with the new segment's base offset), when
     /// the log is closed, and after each rebuild.
     pub fn snapshot_due(&self) -> Option<i64> {
-        let end = self.map_end_offset();
-        let is_due = end > self.snapshots.last_taken() && !self.transactions.has_unconfirmed();
-        is_due.then_some(end)
+        let map_end_offset = self.map_end_offset();
+        let is_due =
+            map_end_offset > self.snapshots.last_taken() && !self.transactions.has_unconfirmed();
+        is_due.then_some(map_end_offset)
     }
 
     /// Registers the snapshot file at this offset. Write the file under a temporary name and rename
@@ -98,7 +99,7 @@ impl ProducerStates {
         self.snapshots.insert(offset);
     }
 
-    /// The snapshot files that are known.
+    /// The offsets of the known snapshot files.
     pub const fn snapshots(&self) -> &Snapshots {
         &self.snapshots
     }
@@ -134,11 +135,11 @@ impl ProducerStates {
     /// records are deleted (KIP-360).
     #[doc(alias = "onLogStartOffsetIncremented")]
     pub fn on_log_start(&mut self, offset: i64) {
-        self.transactions.release_below(offset);
-        if self.end_offset < offset {
-            self.end_offset = offset;
+        self.transactions.remove_with_marker_below(offset);
+        if self.pending_map_end_offset < offset {
+            self.pending_map_end_offset = offset;
         }
-        self.advance_confirmed_end();
+        self.advance_map_end_offset();
         self.snapshots.set_last_taken(self.snapshots.latest().unwrap_or(offset));
     }
 
@@ -178,8 +179,8 @@ impl ProducerStates {
         self.table.clear();
         self.eviction_heap = None;
         self.transactions.clear();
-        self.end_offset = end_offset;
-        self.advance_confirmed_end();
+        self.pending_map_end_offset = end_offset;
+        self.advance_map_end_offset();
         self.revision += 1;
     }
 
@@ -194,7 +195,7 @@ impl ProducerStates {
             ReloadFrom::Newest => None,
             ReloadFrom::OneBefore => self.snapshots.iter().nth_back(1),
             ReloadFrom::AtMost(offset) => {
-                self.snapshots.floor(offset).or_else(|| self.snapshots.oldest())
+                self.snapshots.latest_at_or_below(offset).or_else(|| self.snapshots.oldest())
             }
             ReloadFrom::LogStart => return None,
         };
@@ -206,8 +207,8 @@ impl ProducerStates {
     /// skipped producers.
     ///
     /// Then replay the log from [`map_end_offset`](Self::map_end_offset) on: begin, push and commit
-    /// with [`Origin::Replication`](super::Origin::Replication), and confirm completed
-    /// transactions.
+    /// with [`Origin::Replication`](super::Origin::Replication), and call `confirm_completed` for
+    /// each completed transaction.
     ///
     /// # Errors
     /// [`ProducerLoadError`].
@@ -299,8 +300,8 @@ pub enum RebuildStep {
     /// Write the snapshot of this offset and call [`ProducerStates::snapshot_written`].
     Write(i64),
     /// Read the batches of this segment that lie between these offsets, and replay them: begin,
-    /// push and commit with [`Origin::Replication`](super::Origin::Replication), then confirm
-    /// completed transactions.
+    /// push and commit with [`Origin::Replication`](super::Origin::Replication), then call
+    /// `confirm_completed` for each completed transaction.
     Replay {
         /// The base offset of the segment.
         segment: i64,
@@ -323,7 +324,7 @@ pub struct Rebuild {
     segments: Vec<i64>,
     log_start: i64,
     log_end: i64,
-    from: ReloadFrom,
+    reload_from: ReloadFrom,
     /// Whether the log after the snapshot is read.
     must_replay: bool,
     phase: RebuildPhase,
@@ -367,7 +368,7 @@ impl ProducerStates {
             missing == MissingSnapshots::Trust && self.snapshots().latest().is_none();
         let phase =
             if skips_replay { RebuildPhase::WriteSnapshots(0) } else { RebuildPhase::Truncate };
-        Rebuild { segments, log_start, log_end, from, must_replay: true, phase }
+        Rebuild { segments, log_start, log_end, reload_from: from, must_replay: true, phase }
     }
 }
 
@@ -385,8 +386,8 @@ impl Rebuild {
                     };
                     self.phase = RebuildPhase::WriteSnapshots(index + 1);
                     states.set_map_end_offset(offset);
-                    if let Some(due) = states.snapshot_due() {
-                        return Some(RebuildStep::Write(due));
+                    if let Some(snapshot_offset) = states.snapshot_due() {
+                        return Some(RebuildStep::Write(snapshot_offset));
                     }
                 }
                 RebuildPhase::Truncate => {
@@ -406,7 +407,7 @@ impl Rebuild {
                     let is_loaded = previous_attempt == Some(states.map_end_offset());
                     // If the host neither loaded nor dropped the last snapshot, skip that snapshot
                     // and all older snapshots.
-                    let next = { states.snapshot_to_load(self.from) }
+                    let next = { states.snapshot_to_load(self.reload_from) }
                         .filter(|&offset| !is_loaded && previous_attempt != Some(offset));
                     let Some(offset) = next else {
                         // Deviation: Kafka skips the replay even now, so it misses the marker of a
@@ -447,28 +448,29 @@ impl Rebuild {
         index: usize,
         wrote_snapshot: bool,
     ) -> Option<RebuildStep> {
-        let end = states.map_end_offset();
-        let base = self.segments.get(index).copied().filter(|&base| base < self.log_end);
-        let Some(base) = base.filter(|_| end < self.log_end) else {
+        let map_end_offset = states.map_end_offset();
+        let base_offset =
+            self.segments.get(index).copied().filter(|&base_offset| base_offset < self.log_end);
+        let Some(base_offset) = base_offset.filter(|_| map_end_offset < self.log_end) else {
             self.phase = RebuildPhase::Finish;
             return None;
         };
         let until =
             self.segments.get(index + 1).map_or(self.log_end, |&next| next.min(self.log_end));
         self.phase = RebuildPhase::Replay(index + 1, false);
-        let from = base.max(end).max(self.log_start);
+        let from = base_offset.max(map_end_offset).max(self.log_start);
         if from >= until {
             return None;
         }
         states.set_map_end_offset(from);
         if !wrote_snapshot
-            && self.snapshot_offsets().contains(&base)
-            && let Some(due) = states.snapshot_due()
+            && self.snapshot_offsets().contains(&base_offset)
+            && let Some(snapshot_offset) = states.snapshot_due()
         {
             self.phase = RebuildPhase::Replay(index, true);
-            return Some(RebuildStep::Write(due));
+            return Some(RebuildStep::Write(snapshot_offset));
         }
-        Some(RebuildStep::Replay { segment: base, from, until })
+        Some(RebuildStep::Replay { segment: base_offset, from, until })
     }
 }
 
@@ -480,13 +482,13 @@ impl Rebuild {
 pub struct Snapshots {
     offsets: BTreeSet<i64>,
     /// The offset of the snapshot that was written or loaded last.
-    last: i64,
+    last_taken: i64,
 }
 
 impl Snapshots {
     /// No snapshots.
     pub const fn new() -> Self {
-        Self { offsets: BTreeSet::new(), last: 0 }
+        Self { offsets: BTreeSet::new(), last_taken: 0 }
     }
 
     /// The lowest offset.
@@ -512,11 +514,11 @@ impl Snapshots {
 
     /// The offset of the snapshot that was written or loaded last.
     pub const fn last_taken(&self) -> i64 {
-        self.last
+        self.last_taken
     }
 
     /// The newest snapshot at or below `offset`.
-    fn floor(&self, offset: i64) -> Option<i64> {
+    fn latest_at_or_below(&self, offset: i64) -> Option<i64> {
         self.offsets.range(..=offset).next_back().copied()
     }
 
@@ -527,11 +529,11 @@ impl Snapshots {
 
     fn insert(&mut self, offset: i64) {
         self.offsets.insert(offset);
-        self.last = offset;
+        self.last_taken = offset;
     }
 
     pub(super) const fn set_last_taken(&mut self, offset: i64) {
-        self.last = offset;
+        self.last_taken = offset;
     }
 
     fn remove(&mut self, offset: i64) -> bool {

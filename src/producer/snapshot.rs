@@ -84,19 +84,25 @@ impl SnapshotEntry {
 impl From<&SnapshotEntry> for ProducerEntry {
     /// Converts a loaded snapshot entry. A negative last offset means that there is no batch.
     #[inline]
-    fn from(saved: &SnapshotEntry) -> Self {
-        let timestamp = Timestamp::from_millis(saved.timestamp);
+    fn from(snapshot_entry: &SnapshotEntry) -> Self {
+        let timestamp = Timestamp::from_millis(snapshot_entry.timestamp);
         let mut window = BatchWindow::EMPTY;
-        if saved.last_offset >= 0 {
+        if snapshot_entry.last_offset >= 0 {
             window.push(CachedBatch {
-                last_sequence: saved.last_sequence,
-                last_offset: saved.last_offset,
-                offset_delta: saved.offset_delta,
+                last_sequence: snapshot_entry.last_sequence,
+                last_offset: snapshot_entry.last_offset,
+                offset_delta: snapshot_entry.offset_delta,
                 timestamp,
             });
         }
-        let transaction = Some(saved.current_txn_first_offset);
-        Self::new(saved.producer_epoch, saved.coordinator_epoch, timestamp, transaction, window)
+        let transaction = Some(snapshot_entry.current_txn_first_offset);
+        Self::new(
+            snapshot_entry.producer_epoch,
+            snapshot_entry.coordinator_epoch,
+            timestamp,
+            transaction,
+            window,
+        )
     }
 }
 

@@ -8,7 +8,7 @@ use core::mem;
 use thiserror::Error;
 use tracing::info;
 
-use super::append::{Append, HeldAppend, PackedBatch, StagedChanges, StagingBuffer};
+use super::append::{Append, HeldAppend, MultiBatchBuffer, PackedBatch, PendingChanges};
 use super::batch::{Origin, ProducerBatch};
 use super::config::{ExpiryTime, ProducerConfig};
 use super::entry::{ProducerEntry, TransactionChange};
@@ -32,24 +32,24 @@ pub struct ProducerStates {
     pub(super) table: ProducerTable,
     /// The eviction heap. Built when the limit on producers is reached, and dropped by `expire`.
     pub(super) eviction_heap: Option<EvictionHeap>,
-    /// The ids of removed producers that `next_forgotten` has not returned yet.
+    /// The ids of removed producers that the host has not polled with `next_forgotten` yet.
     pub(super) removed_ids: Vec<i64>,
     pub(super) transactions: Transactions,
     pub(super) verifications: Verifications,
     pub(super) snapshots: Snapshots,
-    /// The value that `confirmed_end_offset` takes when the host has called `confirm_completed` for
+    /// The value that `map_end_offset` takes when the host has called `confirm_completed` for
     /// every completed transaction.
-    pub(super) end_offset: i64,
+    pub(super) pending_map_end_offset: i64,
     /// The current map end offset: the exclusive end of the log prefix that this state covers.
-    pub(super) confirmed_end_offset: i64,
+    pub(super) map_end_offset: i64,
     /// Incremented whenever a producer changes, to detect an outdated append.
     pub(super) revision: u64,
-    /// The staging buffer of the last append of several batches. Reused to avoid allocations.
-    pub(super) spare_buffer: Option<Box<StagingBuffer>>,
+    /// The buffer of the last append of several batches. Reused to avoid allocations.
+    pub(super) spare_buffer: Option<Box<MultiBatchBuffer>>,
 }
 
-/// Misuse: an append cannot be committed, because the producer state changed after the append
-/// began, or because the append belongs to another partition. Nothing changed.
+/// A bug in the host: an append cannot be committed, because the producer state changed after the
+/// append began, or because the append belongs to another partition. Nothing changed.
 ///
 /// A host that serializes its appends to a log never gets this error, and
 /// [`ProducerStates::append`] rules it out. If the batches are already written, rebuild the state
@@ -76,8 +76,8 @@ impl ProducerStates {
             transactions: Transactions::new(),
             verifications: Verifications::new(config.first_guard, config.hash_seed),
             snapshots: Snapshots::new(),
-            end_offset: 0,
-            confirmed_end_offset: 0,
+            pending_map_end_offset: 0,
+            map_end_offset: 0,
             revision: 0,
             spare_buffer: None,
             config,
@@ -138,7 +138,7 @@ impl ProducerStates {
         append: &mut Append,
         batch: &ProducerBatch,
     ) -> Result<ProducerVerdict, ProducerAppendError> {
-        let is_first = matches!(append.staged, StagedChanges::Nothing);
+        let is_first = matches!(append.pending, PendingChanges::Empty);
         if !is_first || append.revision != self.revision || batch.base_offset < append.end_offset {
             return self.push_next(append, batch);
         }
@@ -149,7 +149,8 @@ impl ProducerStates {
             && let Some(verdict) = validate_fast_path(entry, batch)
         {
             if verdict == ProducerVerdict::New {
-                append.staged = StagedChanges::One(PackedBatch::new(batch, Some(slot), None));
+                append.pending =
+                    PendingChanges::SingleBatch(PackedBatch::new(batch, Some(slot), None));
                 append.end_offset = batch.last_offset + 1;
             }
             return Ok(verdict);
@@ -176,7 +177,7 @@ impl ProducerStates {
                 let completed_verification = verification.filter(|it| !it.outlives(batch));
                 let packed =
                     PackedBatch::new(batch, slot, completed_verification.map(Verification::guard));
-                append.staged = StagedChanges::One(packed);
+                append.pending = PendingChanges::SingleBatch(packed);
             }
         }
         append.end_offset = batch.last_offset + 1;
@@ -198,15 +199,15 @@ impl ProducerStates {
             let &ProducerBatch { base_offset, last_offset, .. } = batch;
             return Err(ProducerAppendError::Offsets { base_offset, last_offset });
         }
-        if matches!(append.staged, StagedChanges::One(_)) {
+        if matches!(append.pending, PendingChanges::SingleBatch(_)) {
             self.move_to_buffer(append, Box::default());
         }
         let slot = self.table.find(batch.producer_id);
         let mut verification = self.verifications.get(batch.producer_id);
-        let staged = append.buffer().and_then(|buffer| buffer.find(batch.producer_id)).copied();
-        let verdict = if let Some(staged) = &staged {
-            verification = verification.filter(|it| staged.verification_guard != Some(it.guard()));
-            self.validate(append, batch, &staged.entry, verification, false)?
+        let updated = append.buffer().and_then(|buffer| buffer.find(batch.producer_id)).copied();
+        let verdict = if let Some(updated) = &updated {
+            verification = verification.filter(|it| updated.verification_guard != Some(it.guard()));
+            self.validate(append, batch, &updated.entry, verification, false)?
         } else {
             self.validate(append, batch, self.entry(slot), verification, slot.is_none())?
         };
@@ -217,7 +218,7 @@ impl ProducerStates {
                 let completed_verification = verification.filter(|it| !it.outlives(batch));
                 let packed =
                     PackedBatch::new(batch, slot, completed_verification.map(Verification::guard));
-                if let StagedChanges::Many(buffer) = &mut append.staged {
+                if let PendingChanges::MultiBatch(buffer) = &mut append.pending {
                     buffer.push(&packed, self.entry(slot));
                 }
             }
@@ -226,12 +227,12 @@ impl ProducerStates {
         Ok(verdict)
     }
 
-    /// Moves the only batch of an append to an empty staging buffer, so that more batches can
+    /// Moves the only batch of an append to an empty `MultiBatchBuffer`, so that more batches can
     /// follow.
-    pub(super) fn move_to_buffer(&self, append: &mut Append, mut buffer: Box<StagingBuffer>) {
-        if let StagedChanges::One(packed) = append.staged {
+    pub(super) fn move_to_buffer(&self, append: &mut Append, mut buffer: Box<MultiBatchBuffer>) {
+        if let PendingChanges::SingleBatch(packed) = append.pending {
             buffer.push(&packed, self.entry(packed.slot()));
-            append.staged = StagedChanges::Many(buffer);
+            append.pending = PendingChanges::MultiBatch(buffer);
         }
     }
 
@@ -272,12 +273,15 @@ impl ProducerStates {
     /// Checks that another new producer fits within the limit, or that a producer can be evicted
     /// for it.
     fn check_producer_limit(&self, append: &Append) -> Result<(), ProducerAppendError> {
-        let (new, open) = append
+        let (new_producers, open_transactions) = append
             .buffer()
             .map_or((0, 0), |buffer| (buffer.new_producers, buffer.open_transactions_delta));
         let (producers, max) = (self.table.len(), self.config.producers_max);
-        let open = self.transactions.ongoing_count().saturating_add_signed(open);
-        if producers + new >= max as usize && open + new >= max as usize {
+        let open_transactions =
+            self.transactions.ongoing_count().saturating_add_signed(open_transactions);
+        if producers + new_producers >= max as usize
+            && open_transactions + new_producers >= max as usize
+        {
             return Err(ProducerAppendError::TooManyProducers { producers, max });
         }
         Ok(())
@@ -291,20 +295,23 @@ impl ProducerStates {
     ///
     /// Empty for an append that is out of date, whose commit would fail.
     pub fn staged(&self, append: &Append) -> impl Iterator<Item = (i64, ProducerEntry)> {
-        let staged = if self.is_current(append) { &append.staged } else { &StagedChanges::Nothing };
-        let one = match staged {
-            StagedChanges::One(packed) => {
+        let pending =
+            if self.is_current(append) { &append.pending } else { &PendingChanges::Empty };
+        let single_batch = match pending {
+            PendingChanges::SingleBatch(packed) => {
                 let mut entry = *self.entry(packed.slot());
                 let _ = entry.apply(&packed.batch());
                 Some((packed.producer_id, entry))
             }
-            StagedChanges::Nothing | StagedChanges::Many(_) => None,
+            PendingChanges::Empty | PendingChanges::MultiBatch(_) => None,
         };
-        let many = match staged {
-            StagedChanges::Many(buffer) => buffer.producers.as_slice(),
-            StagedChanges::Nothing | StagedChanges::One(_) => &[],
+        let multi_batch = match pending {
+            PendingChanges::MultiBatch(buffer) => buffer.producers.as_slice(),
+            PendingChanges::Empty | PendingChanges::SingleBatch(_) => &[],
         };
-        one.into_iter().chain(many.iter().map(|staged| (staged.id, staged.entry)))
+        single_batch
+            .into_iter()
+            .chain(multi_batch.iter().map(|updated| (updated.id, updated.entry)))
     }
 
     /// Whether an append can still be committed: no producer changed after the append began.
@@ -315,7 +322,8 @@ impl ProducerStates {
     /// Applies an append after its log write. O(1) per batch; allocates nothing for one batch of a
     /// known producer. `now` matters only with [`ExpiryTime::Append`].
     ///
-    /// Then confirm the completed transactions: [`next_completed`](Self::next_completed).
+    /// Then update the transaction index for the completed transactions: see
+    /// [`next_completed`](Self::next_completed).
     ///
     /// # Errors
     /// [`CommitError`] if the producer state changed after the append began.
@@ -323,30 +331,34 @@ impl ProducerStates {
         if append.revision != self.revision {
             return Err(CommitError);
         }
-        match &append.staged {
-            StagedChanges::Nothing => {}
-            StagedChanges::One(packed) => {
-                self.commit_one(packed, now)?;
+        match &append.pending {
+            PendingChanges::Empty => {}
+            PendingChanges::SingleBatch(packed) => {
+                self.commit_single_batch(packed, now)?;
                 self.revision += 1;
             }
-            StagedChanges::Many(_) => {
-                if let StagedChanges::Many(buffer) =
-                    mem::replace(&mut append.staged, StagedChanges::Nothing)
+            PendingChanges::MultiBatch(_) => {
+                if let PendingChanges::MultiBatch(buffer) =
+                    mem::replace(&mut append.pending, PendingChanges::Empty)
                 {
-                    self.commit_many(buffer, now)?;
+                    self.commit_multi_batch(buffer, now)?;
                 }
                 self.revision += 1;
             }
         }
         if append.end_offset >= 0 {
-            self.end_offset = append.end_offset;
+            self.pending_map_end_offset = append.end_offset;
         }
-        self.advance_confirmed_end();
+        self.advance_map_end_offset();
         Ok(())
     }
 
     #[inline]
-    fn commit_one(&mut self, packed: &PackedBatch, now: Timestamp) -> Result<(), CommitError> {
+    fn commit_single_batch(
+        &mut self,
+        packed: &PackedBatch,
+        now: Timestamp,
+    ) -> Result<(), CommitError> {
         let batch = &packed.batch();
         let change = if let Some(slot) = packed.slot() {
             let found = self.table.slot_mut(slot, batch.producer_id);
@@ -377,7 +389,7 @@ impl ProducerStates {
             TransactionChange::Started => {
                 self.transactions.start(OngoingTransaction::from_first_batch(batch));
             }
-            TransactionChange::Completed(completed) => self.transactions.end(completed),
+            TransactionChange::Completed(completed) => self.transactions.add_completed(completed),
         }
         if let Some(guard) = packed.verification_guard {
             self.verifications.remove_if_guard(batch.producer_id, guard);
@@ -385,46 +397,46 @@ impl ProducerStates {
         Ok(())
     }
 
-    fn commit_many(
+    fn commit_multi_batch(
         &mut self,
-        mut buffer: Box<StagingBuffer>,
+        mut buffer: Box<MultiBatchBuffer>,
         now: Timestamp,
     ) -> Result<(), CommitError> {
-        let slots_match = buffer.producers.iter().all(|staged| match staged.slot {
-            Some(slot) => self.table.id(slot) == Some(staged.id),
-            None => self.table.find(staged.id).is_none(),
+        let slots_match = buffer.producers.iter().all(|updated| match updated.slot {
+            Some(slot) => self.table.id(slot) == Some(updated.id),
+            None => self.table.find(updated.id).is_none(),
         });
         if !slots_match {
             return Err(CommitError);
         }
-        for staged in &buffer.producers {
-            if let Some(slot) = staged.slot
-                && let Some((entry, timestamp)) = self.table.slot_mut(slot, staged.id)
+        for updated in &buffer.producers {
+            if let Some(slot) = updated.slot
+                && let Some((entry, timestamp)) = self.table.slot_mut(slot, updated.id)
             {
-                *entry = staged.entry;
+                *entry = updated.entry;
                 let last_seen = expiry_timestamp(&self.config, entry, now);
                 let previous = mem::replace(timestamp, last_seen);
-                self.track_timestamp(staged.id, previous, last_seen);
+                self.track_timestamp(updated.id, previous, last_seen);
             }
         }
-        // Evict only now: eviction moves producers to other slots, which invalidates the staged
+        // Evict only now: eviction moves producers to other slots, which invalidates the buffered
         // slots that the loop above uses.
         self.evict_for(buffer.new_producers);
-        for staged in &buffer.producers {
-            if staged.slot.is_none() {
-                let timestamp = expiry_timestamp(&self.config, &staged.entry, now);
-                self.table.insert(staged.id, &staged.entry, timestamp);
-                self.track_timestamp(staged.id, NEVER_EXPIRES, timestamp);
+        for updated in &buffer.producers {
+            if updated.slot.is_none() {
+                let timestamp = expiry_timestamp(&self.config, &updated.entry, now);
+                self.table.insert(updated.id, &updated.entry, timestamp);
+                self.track_timestamp(updated.id, NEVER_EXPIRES, timestamp);
             }
-            if let Some(guard) = staged.verification_guard {
-                self.verifications.remove_if_guard(staged.id, guard);
+            if let Some(guard) = updated.verification_guard {
+                self.verifications.remove_if_guard(updated.id, guard);
             }
         }
         for transaction in buffer.started_transactions.drain(..) {
             self.transactions.start(transaction);
         }
         for completed in buffer.completed_transactions.drain(..) {
-            self.transactions.end(completed);
+            self.transactions.add_completed(completed);
         }
         buffer.clear();
         self.spare_buffer = Some(buffer);
@@ -434,9 +446,9 @@ impl ProducerStates {
     /// Advances the map end offset, unless a completed transaction still awaits
     /// `confirm_completed`.
     #[inline]
-    pub(super) fn advance_confirmed_end(&mut self) {
+    pub(super) fn advance_map_end_offset(&mut self) {
         if !self.transactions.has_unconfirmed() {
-            self.confirmed_end_offset = self.end_offset;
+            self.map_end_offset = self.pending_map_end_offset;
         }
     }
 
@@ -475,15 +487,15 @@ impl ProducerStates {
 
     /// The end, exclusive, of the log prefix that this state covers.
     pub const fn map_end_offset(&self) -> i64 {
-        self.confirmed_end_offset
+        self.map_end_offset
     }
 
     /// Extends the covered log prefix to `offset`, exclusive. Use it when no batch in the added
     /// range has a producer id. When a segment is rolled, pass the new segment's base offset before
     /// taking the snapshot.
     pub fn set_map_end_offset(&mut self, offset: i64) {
-        self.end_offset = offset;
-        self.advance_confirmed_end();
+        self.pending_map_end_offset = offset;
+        self.advance_map_end_offset();
     }
 
     /// The config.

@@ -11,7 +11,8 @@ use super::verification::Verification;
 pub struct ProducerStats {
     /// Known producer ids.
     pub producers: usize,
-    /// Transactions whose marker is not appended or not confirmed yet.
+    /// Transactions whose marker is not appended yet, or that await
+    /// [`confirm_completed`](ProducerStates::confirm_completed).
     pub ongoing_transactions: usize,
     /// Transactions whose marker is not below the high watermark.
     pub unreplicated_transactions: usize,

@@ -10,11 +10,11 @@ use super::index::{PagedVec, SlotIndex};
 /// The timestamp of a producer that cannot expire, because it has an open transaction.
 pub(super) const NEVER_EXPIRES: i64 = i64::MAX;
 
-/// Producers in slots 0 to n - 1.
+/// The producers, stored densely in an array. A slot is an index into that array, 0 to n - 1.
 ///
 /// With many producers, cache misses dominate the cost of an append: one cache line of the index,
-/// and the lines of the slot. The timestamps that expiration scans are stored separately, 8 bytes
-/// per producer. Slots move when a producer is removed.
+/// and the cache lines of the slot. The timestamps that expiration scans are stored separately, 8
+/// bytes per producer. Slots move when a producer is removed.
 #[derive(Clone, Debug)]
 pub(super) struct ProducerTable {
     index: SlotIndex,

@@ -13,7 +13,7 @@ use super::states::ProducerStates;
 use crate::time::Timestamp;
 
 /// The margin beyond `transaction.max.timeout.ms` after which a transaction is late, in ms.
-const LATE_BUFFER_MS: i64 = 300_000;
+const LATE_TRANSACTION_BUFFER_MS: i64 = 300_000;
 
 /// A transaction whose marker was appended. Kafka: `CompletedTxn`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -83,8 +83,9 @@ pub struct UnstableOffset {
 
 /// Transactions and the last stable offset.
 impl ProducerStates {
-    /// Returns the oldest completed transaction that is not confirmed, with the last stable offset
-    /// at its completion. An aborted transaction goes into the transaction index with that offset.
+    /// Returns the oldest completed transaction that awaits `confirm_completed`, with the last
+    /// stable offset at its completion. An aborted transaction goes into the transaction index with
+    /// that offset.
     ///
     /// The transaction is ongoing until [`confirm_completed`](Self::confirm_completed) is called.
     /// Call that method after writing the transaction index (KAFKA-7866). A host that has no index
@@ -93,20 +94,20 @@ impl ProducerStates {
         self.transactions.next_unconfirmed()
     }
 
-    /// Confirms the transaction that [`next_completed`](Self::next_completed) returned. The
-    /// transaction becomes stable when its marker is replicated. O(log n) in the ongoing
-    /// transactions.
+    /// Confirms that the transaction index is updated for the transaction that
+    /// [`next_completed`](Self::next_completed) returned. The transaction becomes stable when its
+    /// marker is replicated. O(log n) in the ongoing transactions.
     #[doc(alias = "completeTxn")]
     pub fn confirm_completed(&mut self) {
         self.transactions.confirm_oldest();
-        self.advance_confirmed_end();
+        self.advance_map_end_offset();
     }
 
     /// Removes the unreplicated transactions whose marker is below the high watermark, so that the
     /// last stable offset can advance past them. O(removed transactions).
     #[doc(alias = "onHighWatermarkUpdated")]
     pub fn on_high_watermark(&mut self, high_watermark: i64) {
-        self.transactions.release_below(high_watermark);
+        self.transactions.remove_with_marker_below(high_watermark);
     }
 
     /// The last stable offset, the exclusive limit for `read_committed` consumers: the first
@@ -134,9 +135,9 @@ impl ProducerStates {
     pub fn has_late_transaction(&self, now: Timestamp) -> bool {
         let producer = self.transactions.first_ongoing().map(|it| it.producer_id);
         let entry = producer.and_then(|producer_id| self.table.get(producer_id));
-        let last = entry.map_or(-1, |entry| entry.last_timestamp().as_millis());
-        let limit = i64::from(self.config.transaction_timeout_max_ms) + LATE_BUFFER_MS;
-        last > 0 && now.as_millis().saturating_sub(last) > limit
+        let last_timestamp_ms = entry.map_or(-1, |entry| entry.last_timestamp().as_millis());
+        let limit = i64::from(self.config.transaction_timeout_max_ms) + LATE_TRANSACTION_BUFFER_MS;
+        last_timestamp_ms > 0 && now.as_millis().saturating_sub(last_timestamp_ms) > limit
     }
 
     /// The ongoing transactions by first offset.
@@ -212,7 +213,7 @@ impl Transactions {
         self.ongoing.insert(transaction.first_offset, transaction);
     }
 
-    pub(super) fn end(&mut self, completed: CompletedTransaction) {
+    pub(super) fn add_completed(&mut self, completed: CompletedTransaction) {
         self.unconfirmed.push_back(completed);
     }
 
@@ -227,8 +228,8 @@ impl Transactions {
         let completed = *self.unconfirmed.front()?;
         let others = self.ongoing.iter().map(|(first_offset, _)| first_offset);
         let first = { others }.find(|&first_offset| first_offset != completed.first_offset);
-        let after = completed.last_offset + 1;
-        Some((completed, first.map_or(after, |first| first.min(after))))
+        let after_marker = completed.last_offset + 1;
+        Some((completed, first.map_or(after_marker, |first| first.min(after_marker))))
     }
 
     /// Confirms the oldest completed transaction, which makes it an unreplicated transaction.
@@ -255,8 +256,8 @@ impl Transactions {
     }
 
     /// Removes the unreplicated transactions whose marker is below this offset. O(removed).
-    pub(super) fn release_below(&mut self, offset: i64) {
-        self.unreplicated.release_below(offset);
+    pub(super) fn remove_with_marker_below(&mut self, offset: i64) {
+        self.unreplicated.remove_with_marker_below(offset);
     }
 
     /// The ongoing transaction with the lowest first offset.
@@ -357,7 +358,7 @@ impl<T> OffsetMap<T> {
 }
 
 /// Completed transactions in marker order, which is the order in which they arrive and in which the
-/// high watermark releases them. Each operation is amortised O(1), except adding a marker out of
+/// high watermark passes them. Each operation is amortised O(1), except adding a marker out of
 /// order, which is O(n). Nothing is allocated unless it grows.
 #[derive(Clone, Debug)]
 struct UnreplicatedQueue {
@@ -422,7 +423,7 @@ impl UnreplicatedQueue {
     }
 
     /// Removes the transactions whose marker is below this offset.
-    fn release_below(&mut self, offset: i64) {
+    fn remove_with_marker_below(&mut self, offset: i64) {
         while let Some(&UnreplicatedTransaction { first_offset, last_offset, .. }) =
             self.by_marker_offset.front()
             && last_offset < offset
@@ -457,20 +458,20 @@ mod tests {
     proptest! {
         #[test]
         fn offset_map_matches_a_btree_map(operations in prop::collection::vec((any::<bool>(), 0_i64..40), 0..300)) {
-            let (mut ordered, mut map) = (OffsetMap::new(), BTreeMap::new());
+            let (mut offset_map, mut map) = (OffsetMap::new(), BTreeMap::new());
             for (step, (inserts, key)) in operations.into_iter().enumerate() {
                 if inserts {
-                    ordered.insert(key, step);
+                    offset_map.insert(key, step);
                     map.entry(key).or_insert(step);
                 } else {
-                    prop_assert_eq!(ordered.remove(key), map.remove(&key));
+                    prop_assert_eq!(offset_map.remove(key), map.remove(&key));
                 }
-                prop_assert_eq!(ordered.contains(key), map.contains_key(&key));
-                prop_assert_eq!(ordered.len(), map.len());
-                let all: Vec<_> = ordered.iter().collect();
+                prop_assert_eq!(offset_map.contains(key), map.contains_key(&key));
+                prop_assert_eq!(offset_map.len(), map.len());
+                let all: Vec<_> = offset_map.iter().collect();
                 prop_assert_eq!(all, map.iter().map(|(&key, value)| (key, value)).collect::<Vec<_>>());
-                prop_assert_eq!(ordered.first(), map.first_key_value().map(|(&key, value)| (key, value)));
-                prop_assert!(ordered.slots.len() <= 2 * map.len() + 8);
+                prop_assert_eq!(offset_map.first(), map.first_key_value().map(|(&key, value)| (key, value)));
+                prop_assert!(offset_map.slots.len() <= 2 * map.len() + 8);
             }
         }
     }
@@ -482,8 +483,8 @@ mod tests {
         ) {
             let (mut unreplicated, mut map) = (UnreplicatedQueue::new(), BTreeMap::new());
             let mut marker = 0;
-            for (first_offset, ahead, high_watermark) in steps {
-                marker = (marker + ahead).max(0);
+            for (first_offset, marker_delta, high_watermark) in steps {
+                marker = (marker + marker_delta).max(0);
                 let transaction = UnreplicatedTransaction {
                     first_offset,
                     producer_id: marker,
@@ -493,7 +494,7 @@ mod tests {
                 unreplicated.add(transaction);
                 map.entry(first_offset).or_insert(transaction);
                 if let Some(high_watermark) = high_watermark {
-                    unreplicated.release_below(high_watermark);
+                    unreplicated.remove_with_marker_below(high_watermark);
                     map.retain(|_, it| it.last_offset >= high_watermark);
                 }
                 prop_assert_eq!(unreplicated.first(), map.values().next());

@@ -59,7 +59,7 @@ pub enum Verify {
     Off,
 }
 
-/// The append context in which [`judge`] validates a batch against its producer's entry.
+/// The append context in which a batch is validated against its producer's entry: see [`judge`].
 #[derive(Clone, Copy, Debug)]
 #[allow(clippy::exhaustive_structs, reason = "the arguments of one function")]
 #[doc(alias = "AppendContext")]
@@ -141,7 +141,7 @@ pub fn judge(
 }
 
 /// The fast path for client batches: handles duplicates, and the next batch of a producer without a
-/// transaction. `None` means that [`judge`] must validate the batch.
+/// transaction. `None` means that the batch needs the full validation, [`judge`].
 ///
 /// Valid only while no verification of the producer is pending.
 #[inline]
@@ -337,14 +337,14 @@ fn validate_marker(
     let Some(marker) = marker else {
         return Ok(ProducerVerdict::New);
     };
-    let verdict = match context.transaction_version {
+    let epoch_check = match context.transaction_version {
         // The record does not store the transaction version. The leader has already validated the
         // marker.
         None if context.origin == Origin::Replication => Ok(()),
         None => return Err(ProducerAppendError::NoTransactionVersion { producer_id }),
         Some(version) => check_marker_epoch(entry, batch, version),
     };
-    let verdict = verdict.and_then(|()| {
+    let epoch_check = epoch_check.and_then(|()| {
         let coordinator_epoch = marker.coordinator_epoch;
         let current = entry.coordinator_epoch();
         if coordinator_epoch < current {
@@ -352,12 +352,12 @@ fn validate_marker(
         }
         Ok(())
     });
-    match verdict {
+    match epoch_check {
         Err(error) if context.origin == Origin::Replication => {
             debug!(producer_id, %error, "a replicated batch is accepted despite an error");
             Ok(ProducerVerdict::New)
         }
-        verdict => verdict.map(|()| ProducerVerdict::New),
+        epoch_check => epoch_check.map(|()| ProducerVerdict::New),
     }
 }
 
@@ -431,7 +431,8 @@ pub enum ProducerAppendError {
     /// The marker's coordinator epoch is fenced by a higher coordinator epoch.
     #[error("coordinator epoch {coordinator_epoch} is fenced by {current}")]
     CoordinatorFenced { coordinator_epoch: i32, current: i32 },
-    /// Misuse: a marker without a transaction version, which only replication may append.
+    /// A bug in the host: a marker without a transaction version, which only replication may
+    /// append.
     #[error("marker of producer {producer_id} without transaction version")]
     NoTransactionVersion { producer_id: i64 },
     /// Another transaction starts at this offset: the producer state does not match the log.
@@ -440,7 +441,7 @@ pub enum ProducerAppendError {
     /// The limit on producers is reached, and all of them have a transaction open.
     #[error("{producers} producers have a transaction open, over the limit of {max}")]
     TooManyProducers { producers: usize, max: u32 },
-    /// Misuse: the producer state changed after the append began.
+    /// A bug in the host: the producer state changed after the append began.
     #[error("the append was begun before the producers changed")]
     Superseded,
 }
@@ -448,8 +449,8 @@ pub enum ProducerAppendError {
 impl ProducerAppendError {
     /// The Kafka error code: `INVALID_RECORD` (87), `INVALID_PRODUCER_EPOCH` (47),
     /// `OUT_OF_ORDER_SEQUENCE_NUMBER` (45), `INVALID_TXN_STATE` (48) or
-    /// `TRANSACTION_COORDINATOR_FENCED` (52). Misuse is `UNKNOWN_SERVER_ERROR` (-1). The limit on
-    /// producers is `NOT_ENOUGH_REPLICAS` (19), which clients retry.
+    /// `TRANSACTION_COORDINATOR_FENCED` (52). A bug in the host is `UNKNOWN_SERVER_ERROR` (-1). The
+    /// limit on producers is `NOT_ENOUGH_REPLICAS` (19), which clients retry.
     pub const fn code(&self) -> ErrorCode {
         match self {
             Self::Offsets { .. }

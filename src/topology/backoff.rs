@@ -12,10 +12,11 @@ use super::config::BackoffConfig;
 use crate::random::Random;
 use crate::time::Monotonic;
 
-/// A backoff period in which members of a group are not asked for its description, or in which the
-/// group is not converted. Kafka: `StreamsGroupTopologyDescriptionBackoff`.
+/// A backoff period in which heartbeat responses do not request a group's topology description, or
+/// in which the group is not converted to a classic group. Kafka:
+/// `StreamsGroupTopologyDescriptionBackoff`.
 ///
-/// Conversion windows use epoch -2, the record value of an uncertain stored epoch.
+/// Conversion windows use epoch -2, the "uncertain" value of `StoredDescriptionTopologyEpoch`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[allow(clippy::exhaustive_structs, reason = "a host that stores it needs every field")]
@@ -53,7 +54,7 @@ impl BackoffWindow {
         Self { epoch, attempts, ends }
     }
 
-    fn renew(
+    fn advance_to_next_window(
         &mut self,
         epoch: i32,
         config: &BackoffConfig,
@@ -119,12 +120,12 @@ impl Backoff {
             if window.is_active(epoch, now) || !is_allowed() {
                 return false;
             }
-            window.renew(epoch, &self.config, random, now);
+            window.advance_to_next_window(epoch, &self.config, random, now);
         } else {
             if !is_allowed() {
                 return false;
             }
-            self.open(group_id, epoch, random, now);
+            self.open_first_window(group_id, epoch, random, now);
         }
         true
     }
@@ -140,15 +141,15 @@ impl Backoff {
     ) {
         if let Some(window) = self.windows.get_mut(group_id) {
             if window.epoch <= epoch {
-                window.renew(epoch, &self.config, random, now);
+                window.advance_to_next_window(epoch, &self.config, random, now);
             }
         } else {
-            self.open(group_id, epoch, random, now);
+            self.open_first_window(group_id, epoch, random, now);
         }
     }
 
     /// Opens the first window of a group.
-    fn open(
+    fn open_first_window(
         &mut self,
         group_id: &str,
         epoch: i32,

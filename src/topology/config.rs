@@ -14,12 +14,14 @@ pub enum Fencing {
     /// ignores calls with a lower token.
     Tokens,
     /// For a plugin that cannot track tokens. The host guarantees that a plugin call can take
-    /// effect only within `lifetime_ms` after the host reported the call's barrier as committed,
-    /// and within `lifetime_ms` after the broker stopped coordinating the shard.
+    /// effect only within `lifetime_ms` after the host reported the call's barrier (the record that
+    /// marks the stored topology epoch as uncertain) as committed, and within `lifetime_ms` after
+    /// the broker stopped coordinating the shard.
     ///
     /// After a shard is loaded, the plugin is not called for `lifetime_ms`. During that time
-    /// members are not asked for descriptions, pushes and classic joins get a retriable error, and
-    /// groups whose description may be stored are not deleted.
+    /// heartbeat responses request no descriptions, `StreamsGroupTopologyDescriptionUpdate` and
+    /// `JoinGroup` requests get a retriable error, and groups whose description may be stored are
+    /// not deleted.
     Lifetime {
         /// The maximum lifetime of a call, in milliseconds.
         lifetime_ms: u32,

@@ -1,5 +1,8 @@
 //! Deleting topology descriptions: for the periodic cleanup of empty groups, for `DeleteGroups`,
 //! and for classic members that join an empty streams group.
+//!
+//! Each plugin delete is preceded by a *barrier*: a committed record that marks the group's stored
+//! topology epoch as uncertain.
 
 use crate::sort::sort;
 use alloc::sync::Arc;
@@ -33,7 +36,7 @@ pub enum Cleanup {
     Skipped,
 }
 
-/// How a classic join continues.
+/// How to proceed with a classic member's `JoinGroup` request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "a join is admitted, is rejected, or waits")]
 pub enum ClassicJoin {
@@ -45,11 +48,12 @@ pub enum ClassicJoin {
     Pending(OperationId),
 }
 
-/// The groups whose stored epoch is set to uncertain: their barriers, and the records to write.
+/// The barriers of one deletion, and the records that mark their stored topology epochs as
+/// uncertain.
 #[derive(Default)]
 struct BarrierBatch {
     barriers: Vec<Barrier>,
-    beliefs: Vec<BeliefWrite>,
+    records: Vec<BeliefWrite>,
 }
 
 impl TopologyManager {
@@ -190,7 +194,7 @@ impl TopologyManager {
                 Mark::Refused => continue,
                 Mark::Covered => {}
                 Mark::Write(belief) => {
-                    batch.beliefs.push(BeliefWrite { group_id: group_id.clone(), belief });
+                    batch.records.push(BeliefWrite { group_id: group_id.clone(), belief });
                 }
             }
             batch.barriers.push(Barrier::new(group_id.clone()));
@@ -207,7 +211,7 @@ impl TopologyManager {
     ) {
         let step = DeletionStep::WritingBarriers(batch.barriers);
         self.begin_operation(operation, OperationKind::Deletion(Deletion { trigger, step }));
-        self.write(operation, atomicity, batch.beliefs);
+        self.emit_write(operation, atomicity, batch.records);
     }
 
     /// Continues a deletion after its `Write` or `AwaitCommit` effect has completed.
@@ -234,16 +238,20 @@ impl TopologyManager {
                     called_groups
                         .push(DeletionEntry { group_id, progress: DeleteProgress::InFlight });
                 }
-                let step =
-                    DeletionStep::Calling { awaited: called_groups.len(), groups: called_groups };
+                let step = DeletionStep::CallingPlugin {
+                    pending_calls: called_groups.len(),
+                    groups: called_groups,
+                };
                 return Some(Deletion { trigger, step });
             }
             (DeletionStep::WritingBarriers(_), Err(error)) => {
                 debug!(operation = id.0, %error, "barrier of topology descriptions failed");
                 self.fail_deletion(id, &trigger, answered(error));
             }
-            (step @ DeletionStep::Calling { .. }, _) => return Some(Deletion { trigger, step }),
-            (DeletionStep::Finalizing(called_groups), result) => {
+            (step @ DeletionStep::CallingPlugin { .. }, _) => {
+                return Some(Deletion { trigger, step });
+            }
+            (DeletionStep::WritingResults(called_groups), result) => {
                 if let Err(error) = result {
                     // The stored epochs stay uncertain, so the next operation repeats the plugin
                     // deletes.
@@ -256,7 +264,8 @@ impl TopologyManager {
         None
     }
 
-    /// Starts a backoff for classic joins, which would otherwise call the plugin again at once.
+    /// Starts a backoff for conversions to a classic group. Otherwise a retried `JoinGroup` would
+    /// call the plugin again at once.
     fn back_off_conversion(
         &mut self,
         trigger: &DeletionTrigger,
@@ -282,11 +291,11 @@ impl TopologyManager {
         progress: DeleteProgress,
     ) -> Deletion {
         let Deletion { trigger, mut step } = deletion;
-        if let DeletionStep::Calling { groups, awaited } = &mut step
+        if let DeletionStep::CallingPlugin { groups, pending_calls } = &mut step
             && let Some(group) = groups.get_mut(index)
         {
             group.progress = progress;
-            *awaited = awaited.saturating_sub(1);
+            *pending_calls = pending_calls.saturating_sub(1);
             // Unlock the group now, so that it does not wait for the operation's slowest call.
             let group_id = group.group_id.clone();
             if self.locks.get(&group_id) == Some(&id) {
@@ -302,7 +311,7 @@ impl TopologyManager {
     }
 
     /// Called when all plugin deletes have completed. Returns the deletion if it has a final write.
-    pub(super) fn on_all_deletes_ended(
+    pub(super) fn on_all_deletes_completed(
         &mut self,
         id: OperationId,
         mut trigger: DeletionTrigger,
@@ -311,14 +320,14 @@ impl TopologyManager {
         random: &mut (impl Random + ?Sized),
         now: Monotonic,
     ) -> Option<Deletion> {
-        let mut beliefs = Vec::new();
+        let mut records = Vec::new();
         for DeletionEntry { group_id, progress } in &called_groups {
             if *progress == DeleteProgress::Deleted {
                 self.unlocked_early.remove(group_id);
                 self.locks.insert(group_id.clone(), id);
                 let latest = groups.latest(group_id);
                 if let Some(belief) = latest.and_then(|group| after_delete(group.belief)) {
-                    beliefs.push(BeliefWrite { group_id: group_id.clone(), belief });
+                    records.push(BeliefWrite { group_id: group_id.clone(), belief });
                 }
             }
         }
@@ -328,7 +337,9 @@ impl TopologyManager {
             return None;
         }
         let atomicity = match trigger {
-            DeletionTrigger::Conversion(_) | DeletionTrigger::Answered => Atomicity::Atomic,
+            DeletionTrigger::Conversion(_) | DeletionTrigger::CancelledConversion => {
+                Atomicity::Atomic
+            }
             DeletionTrigger::Cleanup | DeletionTrigger::DeleteGroups(_) => Atomicity::Split,
         };
         if let DeletionTrigger::Conversion(group_id) = &trigger
@@ -336,11 +347,11 @@ impl TopologyManager {
         {
             // The group has a member again and is not converted, so the join need not wait for the
             // record.
-            let converted = mem::replace(&mut trigger, DeletionTrigger::Answered);
+            let converted = mem::replace(&mut trigger, DeletionTrigger::CancelledConversion);
             self.end_deletion(id, converted, &called_groups);
         }
-        self.write(id, atomicity, beliefs);
-        Some(Deletion { trigger, step: DeletionStep::Finalizing(called_groups) })
+        self.emit_write(id, atomicity, records);
+        Some(Deletion { trigger, step: DeletionStep::WritingResults(called_groups) })
     }
 
     /// Fails a deletion whose barrier could not be written.
@@ -356,7 +367,7 @@ impl TopologyManager {
                 TopologyEffect::RefuseDeleteGroups { operation, code }
             }
             DeletionTrigger::Conversion(_) => TopologyEffect::RefuseJoin { operation, code },
-            DeletionTrigger::Answered => return,
+            DeletionTrigger::CancelledConversion => return,
         });
     }
 
@@ -381,7 +392,7 @@ impl TopologyManager {
                 TopologyEffect::RefuseJoin { operation, code: ErrorCode::RebalanceInProgress }
             }
             DeletionTrigger::Conversion(group_id) => TopologyEffect::Join { operation, group_id },
-            DeletionTrigger::Answered => return,
+            DeletionTrigger::CancelledConversion => return,
         };
         self.emit(effect);
     }

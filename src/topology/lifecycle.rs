@@ -16,7 +16,7 @@ use crate::random::Random;
 use crate::time::Monotonic;
 
 /// The sentinel for no deadline: the maximum of the clock.
-const NEVER: Monotonic = Monotonic::from_millis(i64::MAX);
+const NO_DEADLINE: Monotonic = Monotonic::from_millis(i64::MAX);
 
 impl TopologyManager {
     /// Returns when to call [`handle_timeout`](Self::handle_timeout), or `None` if no timer is set.
@@ -24,7 +24,7 @@ impl TopologyManager {
     pub fn next_deadline(&self) -> Option<Monotonic> {
         let cleanup = match self.shard {
             // A deadline at the clock's maximum would stay expired forever.
-            Some(shard) if self.config.has_plugin() && shard.cleanup_due < NEVER => {
+            Some(shard) if self.config.has_plugin() && shard.cleanup_due < NO_DEADLINE => {
                 Some(shard.cleanup_due)
             }
             _ => None,
@@ -44,23 +44,24 @@ impl TopologyManager {
         let mut has_timed_out = false;
         while let Some(token) = self.calls.first_timed_out(now) {
             debug!(token = token.number(), "topology description plugin call timed out");
-            let ending = Ending::Failed(Some("Topology description plugin did not answer.".into()));
-            self.on_call_result(token, ending, groups, random, now);
+            let call_result =
+                Ending::Failed(Some("Topology description plugin did not answer.".into()));
+            self.on_call_result(token, call_result, groups, random, now);
             has_timed_out = true;
         }
         if has_timed_out {
             // Drop the queued effects of calls that have timed out.
             let calls = &self.calls;
-            let is_awaited = |effect: &TopologyEffect| {
+            let should_keep = |effect: &TopologyEffect| {
                 effect.call_token().is_none_or(|it| calls.get(it).is_some())
             };
-            self.effects.retain(is_awaited);
+            self.effects.retain(should_keep);
         }
         let interval = i64::from(self.config.cleanup_interval_ms);
         let is_active = self.is_active();
         if let Some(shard) = &mut self.shard
             && is_active
-            && shard.cleanup_due < NEVER
+            && shard.cleanup_due < NO_DEADLINE
             && now >= shard.cleanup_due
         {
             shard.cleanup_due = now.saturating_add(interval);
@@ -73,11 +74,12 @@ impl TopologyManager {
     ///
     /// Poll the remaining effects: they only contain responses. Operations that wait for a write
     /// fail with [`ErrorCode::NotCoordinator`]. Operations that wait for the plugin end when its
-    /// result is reported, and write nothing. The stored epochs of their groups stay uncertain in
-    /// the log, so the next coordinator requests or deletes those descriptions. The host must
-    /// reject a `DeleteGroups` or classic join that continues after this call.
+    /// result is reported, and write nothing. The stored topology epochs of their groups stay
+    /// marked as uncertain in the log, so the next coordinator requests or deletes those
+    /// descriptions. The host must reject a `DeleteGroups` or `JoinGroup` request that continues
+    /// after this call.
     ///
-    /// O(n log n), where n is the number of operations, windows and groups that may need a cleanup.
+    /// O(n log n), where n is the number of operations, backoff windows and cleanup candidates.
     pub fn unloaded(&mut self) {
         self.shard = None;
         let dropped_calls: Vec<_> =
@@ -100,7 +102,7 @@ impl TopologyManager {
         for id in ids {
             let Some(operation) = self.operations.get_mut(&id) else { continue };
             operation.is_shard_unloaded = true;
-            if operation.awaited_calls() == 0
+            if operation.pending_call_count() == 0
                 && let Some(operation) = self.operations.remove(&id)
             {
                 debug!(operation = id.0, "topology description operation lost its shard");
@@ -133,7 +135,7 @@ impl TopologyManager {
         match kind {
             OperationKind::MarkUncertain(_) => {}
             OperationKind::Push(push) => {
-                debug_assert!(push.step != PushStep::Calling, "the call is in flight");
+                debug_assert!(push.step != PushStep::CallingPlugin, "the call is in flight");
                 self.fail_push(id, code);
             }
             OperationKind::Deletion(Deletion {
@@ -144,7 +146,8 @@ impl TopologyManager {
             }
             OperationKind::Deletion(Deletion {
                 trigger,
-                step: DeletionStep::Calling { groups, .. } | DeletionStep::Finalizing(groups),
+                step:
+                    DeletionStep::CallingPlugin { groups, .. } | DeletionStep::WritingResults(groups),
             }) => self.end_deletion(id, trigger, &groups),
         }
     }

@@ -36,11 +36,13 @@ pub struct TopologyManager {
     /// The fencing token of the next plugin call.
     pub(super) next_token: Token,
     pub(super) next_operation: u64,
-    /// The push backoff of each group, for its current topology epoch.
+    /// The backoff of each group before its description is requested again, for its current
+    /// topology epoch.
     pub(super) push_backoff: Backoff,
-    /// The conversion backoff of each group. These windows use the record value of
-    /// [`StoredEpoch::Uncertain`](super::StoredEpoch::Uncertain) as their epoch. Kafka has only one
-    /// window per group, so there a push window and a conversion window replace each other.
+    /// The backoff of each group before the next attempt to convert it to a classic group. These
+    /// windows use the record value of [`StoredEpoch::Uncertain`](super::StoredEpoch::Uncertain) as
+    /// their epoch. Kafka has only one window per group, so there the two kinds of backoff replace
+    /// each other.
     pub(super) conversion_backoff: Backoff,
     pub(super) operations: BTreeMap<OperationId, Operation>,
     /// The operation that has locked each group.
@@ -137,8 +139,8 @@ impl TopologyManager {
     /// id any more. O(1).
     ///
     /// Call it whenever a streams group is created or removed, gets its first member or becomes
-    /// empty, or when its [`Belief`](super::Belief) changes: after every write, and when records
-    /// are replayed or rolled back.
+    /// empty, or when its stored or failed topology epoch ([`Belief`](super::Belief)) changes:
+    /// after every write, and when records are replayed or rolled back.
     pub fn observe(&mut self, group_id: &str, latest: Option<&StreamsGroup>) {
         if !self.is_active() {
             return;
@@ -189,7 +191,7 @@ impl TopologyManager {
         if let Some((id, index)) = self.unlocked_early.remove(group_id)
             && let Some(Operation { kind: OperationKind::Deletion(deletion), .. }) =
                 self.operations.get_mut(&id)
-            && let DeletionStep::Calling { groups, .. } = &mut deletion.step
+            && let DeletionStep::CallingPlugin { groups, .. } = &mut deletion.step
             && let Some(group) = groups.get_mut(index)
         {
             group.progress = DeleteProgress::Superseded;
@@ -219,16 +221,16 @@ impl TopologyManager {
     }
 
     /// Emits `Write`, or `AwaitCommit` if there are no records.
-    pub(super) fn write(
+    pub(super) fn emit_write(
         &mut self,
         operation: OperationId,
         atomicity: Atomicity,
-        beliefs: Vec<BeliefWrite>,
+        records: Vec<BeliefWrite>,
     ) {
-        self.emit(if beliefs.is_empty() {
+        self.emit(if records.is_empty() {
             TopologyEffect::AwaitCommit { operation }
         } else {
-            TopologyEffect::Write { operation, beliefs, atomicity }
+            TopologyEffect::Write { operation, beliefs: records, atomicity }
         });
     }
 

@@ -7,7 +7,7 @@
 //! the operation after the barrier, a heartbeat response requests the description again, or the
 //! plugin deletes the description before the group is removed.
 //!
-#![doc = include_str!("../../docs/pictures/stored_epoch.svg")]
+#![doc = include_str!("../../docs/diagrams/stored_epoch.svg")]
 //!
 //! [`TopologyManager`] runs this protocol for the groups of one shard. It handles pushes, the
 //! cleanup of empty groups, `DeleteGroups`, classic members that join an empty streams group,
@@ -44,8 +44,8 @@
 //!    their order, before anything else changes a group. Report their outcomes to
 //!    [`written`](TopologyManager::written), [`set_ended`](TopologyManager::set_ended) and
 //!    [`delete_ended`](TopologyManager::delete_ended).
-//! 4. Put the group's [`Belief`] into each metadata record of the group, whatever the record is
-//!    for.
+//! 4. Put the group's stored and failed epochs ([`Belief`]) into each metadata record of the group,
+//!    whatever the record is for.
 //! 5. Check [`may_remove`](TopologyManager::may_remove) in each write that removes or converts a
 //!    group.
 //! 6. Call [`handle_timeout`](TopologyManager::handle_timeout) at

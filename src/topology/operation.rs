@@ -2,6 +2,9 @@
 //! that they emit for the host to execute, and the results that the host reports.
 //!
 //! Each step can only be constructed from the previous step. A group has one operation at a time.
+//!
+//! A *push* is a `StreamsGroupTopologyDescriptionUpdate` request. A *barrier* is the record that
+//! marks the group's stored topology epoch as uncertain before a plugin call.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -14,7 +17,8 @@ use crate::error_code::ErrorCode;
 use crate::random::Random;
 use crate::time::Monotonic;
 
-/// A metadata record to append: the group's current record, with new stored and failed epochs.
+/// A metadata record to append: the group's current record, with new stored and failed topology
+/// epochs.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_structs, reason = "the record fields that the host does not have")]
 pub struct BeliefWrite {
@@ -78,7 +82,7 @@ pub enum TopologyEffect {
     /// Continue `DeleteGroups`: write tombstones for the groups that [may be
     /// removed](super::TopologyManager::may_remove), and respond.
     DeleteGroups {
-        /// The request.
+        /// The id of the `DeleteGroups` operation.
         operation: OperationId,
         /// The groups whose description could not be deleted. Their error is
         /// [`ErrorCode::GroupDeletionFailed`] with the message
@@ -90,7 +94,7 @@ pub enum TopologyEffect {
     },
     /// Respond to `DeleteGroups` with this error for each group. None was deleted.
     RefuseDeleteGroups {
-        /// The request.
+        /// The id of the `DeleteGroups` operation.
         operation: OperationId,
         /// The error.
         code: ErrorCode,
@@ -99,14 +103,14 @@ pub enum TopologyEffect {
     /// removed](super::TopologyManager::may_remove). If it is empty and may not be removed, respond
     /// with [`ErrorCode::RebalanceInProgress`], and the client retries the join.
     Join {
-        /// The join.
+        /// The id of the `JoinGroup` operation.
         operation: OperationId,
         /// The id of the group to join.
         group_id: Arc<str>,
     },
-    /// Respond to the classic join with this error.
+    /// Respond to the classic member's `JoinGroup` request with this error.
     RefuseJoin {
-        /// The join.
+        /// The id of the `JoinGroup` operation.
         operation: OperationId,
         /// The error.
         code: ErrorCode,
@@ -187,14 +191,17 @@ pub(super) struct Push {
 pub(super) enum PushStep {
     /// The description is already stored. The push waits until the record with that stored epoch is
     /// committed.
-    Confirming,
+    #[cfg_attr(feature = "serde", serde(rename = "Confirming"))]
+    AwaitingCommit,
     /// The barrier is being written.
     #[cfg_attr(feature = "serde", serde(rename = "Marking"))]
     WritingBarrier(Barrier),
     /// The plugin call is in flight.
-    Calling,
+    #[cfg_attr(feature = "serde", serde(rename = "Calling"))]
+    CallingPlugin,
     /// The record with the result of the plugin call is being written.
-    Recording(SetOutcome),
+    #[cfg_attr(feature = "serde", serde(rename = "Recording"))]
+    WritingResult(SetOutcome),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -215,7 +222,8 @@ pub(super) enum DeletionTrigger {
     /// A classic member joins this empty streams group.
     Conversion(Arc<str>),
     /// A conversion whose join already has its response: its group has a member again.
-    Answered,
+    #[cfg_attr(feature = "serde", serde(rename = "Answered"))]
+    CancelledConversion,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -225,13 +233,16 @@ pub(super) enum DeletionStep {
     #[cfg_attr(feature = "serde", serde(rename = "Marking"))]
     WritingBarriers(Vec<Barrier>),
     /// The plugin calls are in flight.
-    Calling {
+    #[cfg_attr(feature = "serde", serde(rename = "Calling"))]
+    CallingPlugin {
         groups: Vec<DeletionEntry>,
         /// How many of `groups` are [`DeleteProgress::InFlight`].
-        awaited: usize,
+        #[cfg_attr(feature = "serde", serde(rename = "awaited"))]
+        pending_calls: usize,
     },
     /// The records with the results of the plugin calls are being written.
-    Finalizing(Vec<DeletionEntry>),
+    #[cfg_attr(feature = "serde", serde(rename = "Finalizing"))]
+    WritingResults(Vec<DeletionEntry>),
 }
 
 /// A group in a deletion whose barrier is committed.
@@ -267,17 +278,17 @@ impl Operation {
     /// The groups that the operation keeps locked after its effects are polled.
     pub(super) fn locked_groups(&self) -> Vec<Arc<str>> {
         match &self.kind {
-            OperationKind::Push(Push { step: PushStep::Recording(_), .. })
+            OperationKind::Push(Push { step: PushStep::WritingResult(_), .. })
             | OperationKind::MarkUncertain(_) => Vec::new(),
             OperationKind::Push(Push { group_id, .. }) => [group_id.clone()].into(),
             OperationKind::Deletion(deletion) => match &deletion.step {
                 DeletionStep::WritingBarriers(barriers) => {
                     barriers.iter().map(|it| it.group_id().clone()).collect()
                 }
-                DeletionStep::Calling { groups, .. } => {
+                DeletionStep::CallingPlugin { groups, .. } => {
                     ids_with_progress(groups, DeleteProgress::InFlight).cloned().collect()
                 }
-                DeletionStep::Finalizing(_) => Vec::new(),
+                DeletionStep::WritingResults(_) => Vec::new(),
             },
         }
     }
@@ -285,11 +296,12 @@ impl Operation {
     /// The groups for which the operation is writing its final record.
     pub(super) fn finalizing_groups(&self) -> impl Iterator<Item = &Arc<str>> {
         let (pushed, deleted) = match &self.kind {
-            OperationKind::Push(Push { group_id, step: PushStep::Recording(_), .. }) => {
+            OperationKind::Push(Push { group_id, step: PushStep::WritingResult(_), .. }) => {
                 (Some(group_id), None)
             }
             OperationKind::Deletion(Deletion {
-                step: DeletionStep::Finalizing(groups), ..
+                step: DeletionStep::WritingResults(groups),
+                ..
             }) => (None, Some(ids_with_progress(groups, DeleteProgress::Deleted))),
             _ => (None, None),
         };
@@ -297,23 +309,23 @@ impl Operation {
     }
 
     /// The number of plugin calls that the operation waits for.
-    pub(super) fn awaited_calls(&self) -> usize {
+    pub(super) fn pending_call_count(&self) -> usize {
         match &self.kind {
-            OperationKind::Push(push) => usize::from(push.step == PushStep::Calling),
+            OperationKind::Push(push) => usize::from(push.step == PushStep::CallingPlugin),
             OperationKind::Deletion(Deletion {
-                step: DeletionStep::Calling { awaited, .. },
+                step: DeletionStep::CallingPlugin { pending_calls, .. },
                 ..
-            }) => *awaited,
+            }) => *pending_calls,
             _ => 0,
         }
     }
 
     /// Whether the operation waits for the plugin call for the group at `index`.
-    pub(super) fn awaits(&self, index: usize) -> bool {
+    pub(super) fn awaits_call_at(&self, index: usize) -> bool {
         match &self.kind {
-            OperationKind::Push(push) => index == 0 && push.step == PushStep::Calling,
+            OperationKind::Push(push) => index == 0 && push.step == PushStep::CallingPlugin,
             OperationKind::Deletion(Deletion {
-                step: DeletionStep::Calling { groups, .. },
+                step: DeletionStep::CallingPlugin { groups, .. },
                 ..
             }) => groups.get(index).is_some_and(|it| it.progress == DeleteProgress::InFlight),
             _ => false,
@@ -326,14 +338,14 @@ impl Operation {
         expected_group: &Arc<str>,
         expected_epoch: TopologyEpoch,
     ) -> bool {
-        matches!(&self.kind, OperationKind::Push(Push { group_id, epoch, step: PushStep::Calling })
+        matches!(&self.kind, OperationKind::Push(Push { group_id, epoch, step: PushStep::CallingPlugin })
             if group_id == expected_group && *epoch == expected_epoch)
     }
 
     /// Whether the operation is calling the plugin to delete, and has this group at `index`.
     pub(super) fn awaits_delete(&self, expected_group: &Arc<str>, index: usize) -> bool {
         matches!(&self.kind,
-            OperationKind::Deletion(Deletion { step: DeletionStep::Calling { groups, .. }, .. })
+            OperationKind::Deletion(Deletion { step: DeletionStep::CallingPlugin { groups, .. }, .. })
             if groups.get(index).is_some_and(|it| it.group_id == *expected_group))
     }
 
@@ -341,7 +353,7 @@ impl Operation {
     pub(super) fn unlocked_early(&self) -> impl Iterator<Item = (usize, &Arc<str>)> {
         let groups = match &self.kind {
             OperationKind::Deletion(Deletion {
-                step: DeletionStep::Calling { groups, .. },
+                step: DeletionStep::CallingPlugin { groups, .. },
                 ..
             }) => &**groups,
             _ => &[],
@@ -358,11 +370,11 @@ impl Operation {
                 group_id, step: PushStep::WritingBarrier(barrier), ..
             }) => barrier.group_id() == group_id,
             OperationKind::Deletion(Deletion {
-                step: DeletionStep::Calling { groups, awaited },
+                step: DeletionStep::CallingPlugin { groups, pending_calls },
                 ..
             }) => {
-                *awaited > 0
-                    && ids_with_progress(groups, DeleteProgress::InFlight).count() == *awaited
+                *pending_calls > 0
+                    && ids_with_progress(groups, DeleteProgress::InFlight).count() == *pending_calls
             }
             _ => true,
         }
@@ -438,7 +450,7 @@ impl TopologyManager {
                 .map(OperationKind::Deletion),
         };
         let next = next.map(|kind| Operation { kind, is_shard_unloaded });
-        self.advance(operation, next, &locked_groups);
+        self.continue_or_end_operation(operation, next, &locked_groups);
     }
 
     /// Reports the result of a [`SetCall`]. It is ignored if the call has timed out, or belongs to
@@ -512,7 +524,7 @@ impl TopologyManager {
                         kind: OperationKind::Push(push),
                         is_shard_unloaded,
                     });
-                    self.advance(id, next, &[group_id]);
+                    self.continue_or_end_operation(id, next, &[group_id]);
                 }
             }
             OperationKind::Deletion(deletion) => {
@@ -522,12 +534,13 @@ impl TopologyManager {
                 match self.on_delete_result(id, deletion, call.index, progress) {
                     Deletion {
                         trigger,
-                        step: DeletionStep::Calling { groups: called_groups, awaited: 0 },
+                        step:
+                            DeletionStep::CallingPlugin { groups: called_groups, pending_calls: 0 },
                     } => {
                         if is_shard_unloaded {
                             self.end_deletion(id, trigger, &called_groups);
                         } else {
-                            let next = self.on_all_deletes_ended(
+                            let next = self.on_all_deletes_completed(
                                 id,
                                 trigger,
                                 called_groups,
@@ -539,7 +552,7 @@ impl TopologyManager {
                                 kind: OperationKind::Deletion(it),
                                 is_shard_unloaded,
                             });
-                            self.advance(id, next, &[]);
+                            self.continue_or_end_operation(id, next, &[]);
                         }
                     }
                     deletion => {
@@ -558,7 +571,12 @@ impl TopologyManager {
 
     /// Stores `next` if the operation continues. Otherwise ends the operation and unlocks its
     /// groups.
-    fn advance(&mut self, id: OperationId, next: Option<Operation>, locked_groups: &[Arc<str>]) {
+    fn continue_or_end_operation(
+        &mut self,
+        id: OperationId,
+        next: Option<Operation>,
+        locked_groups: &[Arc<str>],
+    ) {
         match next {
             Some(operation) => {
                 self.operations.insert(id, operation);

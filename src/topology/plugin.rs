@@ -47,7 +47,7 @@ pub(super) struct Barrier {
     group_id: Arc<str>,
 }
 
-/// A durable barrier, which is required to call the plugin.
+/// A committed barrier, which is required to call the plugin.
 #[derive(Debug)]
 pub(super) struct CommittedBarrier {
     group_id: Arc<str>,

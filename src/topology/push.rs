@@ -1,5 +1,6 @@
-//! `StreamsGroupTopologyDescriptionUpdate`, with which a client pushes a description: the barrier,
-//! the plugin call, and the write of the call's result.
+//! `StreamsGroupTopologyDescriptionUpdate`, with which a client pushes a description. Its steps are
+//! the barrier (a record that marks the stored topology epoch as uncertain), the plugin call, and
+//! the write of the call's result.
 
 use alloc::boxed::Box;
 use alloc::string::{String, ToString};
@@ -221,7 +222,7 @@ impl PushError {
 struct ValidatedPush {
     epoch: TopologyEpoch,
     step: PushStep,
-    beliefs: Vec<BeliefWrite>,
+    records: Vec<BeliefWrite>,
 }
 
 impl TopologyManager {
@@ -241,13 +242,13 @@ impl TopologyManager {
     ) -> OperationId {
         let operation = self.next_operation_id();
         match self.validate_push(request, groups, now) {
-            Ok(ValidatedPush { epoch, step, beliefs }) => {
+            Ok(ValidatedPush { epoch, step, records }) => {
                 let group_id = request.group_id.into();
                 self.begin_operation(
                     operation,
                     OperationKind::Push(Push { group_id, epoch, step }),
                 );
-                self.write(operation, Atomicity::Atomic, beliefs);
+                self.emit_write(operation, Atomicity::Atomic, records);
             }
             Err(error) => {
                 // Until the plugin may be called, no description is requested anyway.
@@ -282,21 +283,25 @@ impl TopologyManager {
             return Err(PushError::Busy);
         }
         if latest.is_some_and(|group| group.belief.stored == StoredEpoch::Held(epoch)) {
-            return Ok(ValidatedPush { epoch, step: PushStep::Confirming, beliefs: Vec::new() });
+            return Ok(ValidatedPush {
+                epoch,
+                step: PushStep::AwaitingCommit,
+                records: Vec::new(),
+            });
         }
         if !self.may_call_plugin(now) {
             return Err(PushError::Busy);
         }
         let group_id: Arc<str> = group_id.into();
-        let mut beliefs = Vec::new();
+        let mut records = Vec::new();
         match mark(latest.as_ref(), Caller::Push) {
             Mark::Refused => return Err(PushError::GroupNotFound((*group_id).into())),
             Mark::Covered => {}
             Mark::Write(belief) => {
-                beliefs.push(BeliefWrite { group_id: group_id.clone(), belief });
+                records.push(BeliefWrite { group_id: group_id.clone(), belief });
             }
         }
-        Ok(ValidatedPush { epoch, step: PushStep::WritingBarrier(Barrier::new(group_id)), beliefs })
+        Ok(ValidatedPush { epoch, step: PushStep::WritingBarrier(Barrier::new(group_id)), records })
     }
 
     /// Continues a push after its `Write` or `AwaitCommit` effect has completed.
@@ -315,19 +320,19 @@ impl TopologyManager {
                 let token = self.register_call(id, 0, now);
                 let call = barrier.committed().set(epoch, token);
                 self.emit(TopologyEffect::Set { operation: id, call });
-                return Some(Push { group_id, epoch, step: PushStep::Calling });
+                return Some(Push { group_id, epoch, step: PushStep::CallingPlugin });
             }
-            (PushStep::Calling, _) => {
-                return Some(Push { group_id, epoch, step: PushStep::Calling });
+            (PushStep::CallingPlugin, _) => {
+                return Some(Push { group_id, epoch, step: PushStep::CallingPlugin });
             }
-            (PushStep::WritingBarrier(_) | PushStep::Confirming, Err(error)) => {
+            (PushStep::WritingBarrier(_) | PushStep::AwaitingCommit, Err(error)) => {
                 self.fail_push(id, answered(error));
             }
-            (PushStep::Confirming, Ok(())) => {
+            (PushStep::AwaitingCommit, Ok(())) => {
                 self.push_backoff.clear(&group_id, epoch.get());
                 self.emit(TopologyEffect::AnswerPush { operation: id, result: Ok(()) });
             }
-            (PushStep::Recording(outcome), result) => {
+            (PushStep::WritingResult(outcome), result) => {
                 // No state is kept for groups that do not exist.
                 if result.is_ok() || groups.latest(&group_id).is_some() {
                     settle(&mut self.push_backoff, &group_id, epoch, result, random, now);
@@ -373,8 +378,8 @@ impl TopologyManager {
             (SetOutcome::Permanent(_), Some(group)) => after_refusal(group.belief, epoch),
         };
         let write = BeliefWrite { group_id: group_id.clone(), belief };
-        self.write(id, Atomicity::Atomic, [write].into());
-        Some(Push { group_id, epoch, step: PushStep::Recording(outcome) })
+        self.emit_write(id, Atomicity::Atomic, [write].into());
+        Some(Push { group_id, epoch, step: PushStep::WritingResult(outcome) })
     }
 
     /// Handles the result of a `SetCall` after the shard was unloaded: nothing is written.

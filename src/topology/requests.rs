@@ -93,7 +93,8 @@ pub struct Described {
     pub error: ErrorCode,
     /// The epoch of the group's topology.
     pub current: Option<TopologyEpoch>,
-    /// The stored epoch, from the same committed state as `current`. `None` if it is unknown.
+    /// The stored topology epoch, from the same committed state as `current`. `None` if it is
+    /// unknown.
     pub stored: Option<StoredEpoch>,
 }
 
@@ -217,7 +218,11 @@ impl TopologyManager {
             let belief = Belief { stored: StoredEpoch::Uncertain, ..group.belief };
             let operation = self.next_operation_id();
             self.begin_operation(operation, OperationKind::MarkUncertain(group_id.clone()));
-            self.write(operation, Atomicity::Atomic, [BeliefWrite { group_id, belief }].into());
+            self.emit_write(
+                operation,
+                Atomicity::Atomic,
+                [BeliefWrite { group_id, belief }].into(),
+            );
         }
         ending.status()
     }

@@ -18,8 +18,9 @@ use crate::time::Monotonic;
 /// The whole state of a [`TopologyManager`], for tests and for moving a shard within a process. Two
 /// managers with equivalent behaviour export equal states.
 ///
-/// The state need not survive a restart. Every group with an operation in progress has an uncertain
-/// stored epoch in the log, so the next coordinator requests or deletes its description.
+/// The state need not survive a restart. Every group with an operation in progress has its stored
+/// topology epoch marked as uncertain in the log, so the next coordinator requests or deletes its
+/// description.
 ///
 /// With the feature `serde` it can be serialized. Later releases can read the serialized form. Its
 /// deadlines refer to the host's monotonic clock, so the importing host must continue that clock.
@@ -34,9 +35,9 @@ pub struct TopologyState {
     pub next_token: Token,
     /// The sequence number of the next operation.
     pub next_operation: u64,
-    /// The push backoff windows, by ascending group id.
+    /// The backoff windows for requesting a description from members, by ascending group id.
     pub push_windows: Vec<(Box<str>, BackoffWindow)>,
-    /// The conversion backoff windows, by ascending group id.
+    /// The backoff windows for conversions to a classic group, by ascending group id.
     pub conversion_windows: Vec<(Box<str>, BackoffWindow)>,
     /// The cleanup candidates: the ids of the groups that may need a cleanup, ascending.
     pub uncleaned: Vec<Arc<str>>,
@@ -54,11 +55,11 @@ pub struct TopologyState {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TopologyStats {
-    /// The pushes, deletions, conversions and cleanups in progress.
+    /// The description updates, deletions, conversions and cleanups in progress.
     pub operations: u64,
     /// The plugin calls whose result is awaited.
     pub plugin_calls: u64,
-    /// The backoff windows of pushes and conversions, elapsed or not.
+    /// The backoff windows of description updates and conversions, elapsed or not.
     pub backoff_windows: u64,
     /// The groups that the next cleanup checks.
     pub cleanup_candidates: u64,
@@ -186,7 +187,7 @@ pub enum TopologyStateError {
     /// The plugin calls in the state are not the calls that this operation waits for.
     #[error("operation {} waits for other calls", .0.number())]
     Calls(OperationId),
-    /// The parts of an operation contradict each other.
+    /// The fields of an operation are inconsistent.
     #[error("operation {} contradicts itself", .0.number())]
     Operation(OperationId),
     /// The cleanup cycle is not one of the operations.
@@ -205,8 +206,8 @@ impl TopologyManager {
         &self.config
     }
 
-    /// Whether an operation has locked the group: from its barrier until its last record is passed
-    /// to the log. O(1).
+    /// Whether an operation has locked the group: from the write that marks the stored topology
+    /// epoch as uncertain until the operation's last record is passed to the log. O(1).
     pub fn is_busy(&self, group_id: &str) -> bool {
         self.locks.contains_key(group_id)
     }
@@ -303,9 +304,10 @@ impl TopologyManager {
                     .locks
                     .extend(operation.locked_groups().into_iter().map(|group_id| (group_id, *id)));
                 let unlocked_early = operation.unlocked_early();
-                manager
-                    .unlocked_early
-                    .extend(unlocked_early.map(|(at, group_id)| (group_id.clone(), (*id, at))));
+                manager.unlocked_early.extend(
+                    unlocked_early
+                        .map(|(group_index, group_id)| (group_id.clone(), (*id, group_index))),
+                );
             }
             manager.operations.insert(*id, operation.clone());
         }
@@ -414,7 +416,7 @@ impl TopologyState {
         sort(&mut calls);
         let mut previous = None;
         for &(id, index) in &calls {
-            let is_awaited = self.operation(id).is_some_and(|it| it.awaits(index));
+            let is_awaited = self.operation(id).is_some_and(|it| it.awaits_call_at(index));
             if !is_awaited || previous.replace((id, index)) == Some((id, index)) {
                 return Err(TopologyStateError::Calls(id));
             }
@@ -422,7 +424,9 @@ impl TopologyState {
         for (id, operation) in &self.operations {
             let first = calls.partition_point(|call| call.0 < *id);
             let calls = calls.partition_point(|call| call.0 <= *id) - first;
-            if calls != operation.awaited_calls() || (operation.is_shard_unloaded && calls == 0) {
+            if calls != operation.pending_call_count()
+                || (operation.is_shard_unloaded && calls == 0)
+            {
                 return Err(TopologyStateError::Calls(*id));
             }
         }

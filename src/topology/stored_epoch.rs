@@ -229,7 +229,7 @@ pub enum Life {
     Empty,
 }
 
-/// What this module needs to know of a streams group.
+/// The state of a streams group that the topology description manager reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_structs, reason = "plain values, constructed by hosts")]
 pub struct StreamsGroup {
@@ -295,7 +295,8 @@ pub enum Caller {
     Delete,
 }
 
-/// The barrier: what has to be committed before the plugin is called.
+/// The barrier: the record that marks the stored topology epoch as uncertain, which has to be
+/// committed before the plugin is called.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "a host must handle every variant")]
 pub enum Mark {

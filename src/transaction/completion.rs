@@ -8,8 +8,8 @@ use super::coordinator::TransactionCoordinator;
 use super::decision::decide_completion;
 use super::effect::{MarkId, MarkOutcome, TransactionEffect, TransactionMarker};
 use super::entry::{TransactionState, find_partition, sort_partitions};
+use super::generational_slab::Key;
 use super::request::TransactionEnv;
-use super::slots::Key;
 use super::write::DeferredEvent;
 use crate::error_code::ErrorCode;
 use crate::time::Timestamp;
@@ -26,11 +26,12 @@ const IMMEDIATE_RETRIES_PER_PARTITION: usize = 16;
 
 /// A transaction in `PrepareCommit` or `PrepareAbort` that is being completed.
 #[derive(Clone, Debug)]
-pub(super) struct Completion {
-    id: u32,
+pub(super) struct PendingCompletion {
+    /// The index of the transactional id in `metadata_cache`.
+    id_index: u32,
     /// When the `PrepareCommit` or `PrepareAbort` record was committed. The completion record
     /// (`CompleteCommit` or `CompleteAbort`) gets this timestamp.
-    decision_time: Timestamp,
+    prepare_time: Timestamp,
     acked_markers: AckedMarkers,
     /// Partitions whose marker is sent again after the backoff.
     delayed_markers: Vec<TopicPartition>,
@@ -65,7 +66,7 @@ impl AckedMarkers {
     const COMPACTION_RATIO: usize = 32;
 
     /// The index of a partition that still lacks its marker.
-    fn find_missing(&self, list: &[TopicPartition], topic: &str, partition: i32) -> Option<usize> {
+    fn find_unacked(&self, list: &[TopicPartition], topic: &str, partition: i32) -> Option<usize> {
         find_partition(list, topic, partition).ok().filter(|index| !self.0.contains(index))
     }
 
@@ -124,16 +125,16 @@ const fn marker_action(outcome: MarkOutcome) -> MarkerAction {
 
 impl TransactionCoordinator {
     /// Starts sending the markers, once the `PrepareCommit` or `PrepareAbort` record is committed.
-    pub(super) fn start_completion(&mut self, id: u32, env: &TransactionEnv<'_>) {
-        let Some(metadata) = self.ids.get_mut(id) else { return };
-        metadata.has_failed_fence = false;
+    pub(super) fn start_completion(&mut self, id_index: u32, env: &TransactionEnv<'_>) {
+        let Some(metadata) = self.metadata_cache.get_mut(id_index) else { return };
+        metadata.has_failed_epoch_fence = false;
         metadata.pending_state = Some(decide_completion(&metadata.entry, env.time).values.state);
         let partitions = metadata.entry.partitions.len();
         let state = metadata.entry.values.state;
-        debug!(transactional_id = &*metadata.id, %state, partitions, "writing markers");
-        let completion = self.completions.insert(Completion {
-            id,
-            decision_time: env.time,
+        debug!(transactional_id = &*metadata.transactional_id, %state, partitions, "writing markers");
+        let completion = self.completions.insert(PendingCompletion {
+            id_index,
+            prepare_time: env.time,
             acked_markers: AckedMarkers::default(),
             delayed_markers: Vec::new(),
             immediate_retries_left: partitions.saturating_mul(IMMEDIATE_RETRIES_PER_PARTITION),
@@ -149,10 +150,13 @@ impl TransactionCoordinator {
         }
     }
 
-    /// Emits a `Mark` effect for each of `partitions`, or for all of the entry's partitions.
+    /// Asks the host to write a marker (`TransactionEffect::Mark`) to each of `partitions`, or to
+    /// all of the entry's partitions.
     fn send_markers(&mut self, completion: Key, partitions: Option<&[TopicPartition]>) {
-        let Some(&Completion { id, .. }) = self.completions.get(completion) else { return };
-        let Some(metadata) = self.ids.get(id) else { return };
+        let Some(&PendingCompletion { id_index, .. }) = self.completions.get(completion) else {
+            return;
+        };
+        let Some(metadata) = self.metadata_cache.get(id_index) else { return };
         let values = &metadata.entry.values;
         let commit = values.state == TransactionState::PrepareCommit;
         let marker =
@@ -182,12 +186,13 @@ impl TransactionCoordinator {
         env: &mut TransactionEnv<'_>,
     ) {
         let Some(completion) = self.completions.get_mut(mark.0) else { return };
-        let Some(metadata) = self.ids.get_mut(completion.id) else { return };
-        let (transactional_id, partitions) = (&*metadata.id, &mut metadata.entry.partitions);
+        let Some(metadata) = self.metadata_cache.get_mut(completion.id_index) else { return };
+        let (transactional_id, partitions) =
+            (&*metadata.transactional_id, &mut metadata.entry.partitions);
         let acked_markers = &mut completion.acked_markers;
         let (mut retries, mut needs_backoff) = (Vec::new(), false);
         for (topic, partition, outcome) in outcomes {
-            let Some(index) = acked_markers.find_missing(partitions, topic, partition) else {
+            let Some(index) = acked_markers.find_unacked(partitions, topic, partition) else {
                 continue;
             };
             match marker_action(outcome) {
@@ -218,7 +223,7 @@ impl TransactionCoordinator {
         // success.
         sort_partitions(&mut retries);
         retries
-            .retain(|it| acked_markers.find_missing(partitions, &it.topic, it.partition).is_some());
+            .retain(|it| acked_markers.find_unacked(partitions, &it.topic, it.partition).is_some());
         match completion.immediate_retries_left.checked_sub(retries.len()) {
             _ if retries.is_empty() => {}
             Some(left) if !needs_backoff => {
@@ -232,7 +237,7 @@ impl TransactionCoordinator {
         }
     }
 
-    /// Writes the completion record, once every partition has the marker.
+    /// Writes the `CompleteCommit` or `CompleteAbort` record, once every partition has the marker.
     fn on_all_markers_written(&mut self, completion: Key, env: &TransactionEnv<'_>) {
         let Some(it) = self.completions.get_mut(completion) else { return };
         if it.step == CompletionStep::SendingMarkers {
@@ -242,12 +247,14 @@ impl TransactionCoordinator {
     }
 
     fn write_completion_record(&mut self, completion: Key, env: &TransactionEnv<'_>) {
-        let Some(&Completion { id, decision_time, .. }) = self.completions.get(completion) else {
+        let Some(&PendingCompletion { id_index, prepare_time, .. }) =
+            self.completions.get(completion)
+        else {
             return;
         };
-        let Some(metadata) = self.ids.get(id) else { return };
-        let change = decide_completion(&metadata.entry, decision_time);
-        self.write(id, change, DeferredEvent::Completed(completion), None, env);
+        let Some(metadata) = self.metadata_cache.get(id_index) else { return };
+        let change = decide_completion(&metadata.entry, prepare_time);
+        self.write(id_index, change, DeferredEvent::Completed(completion), None, env);
     }
 
     /// Handles a failed write of the completion record. Deviation: after an unexpected error, Kafka
@@ -260,8 +267,10 @@ impl TransactionCoordinator {
     ) {
         if matches!(code, ErrorCode::NotCoordinator | ErrorCode::CoordinatorLoadInProgress) {
             // The next coordinator finds the prepared transaction in the log, and completes it.
-            let id = self.completions.remove(completion).map(|it| it.id);
-            if let Some(metadata) = id.and_then(|id| self.ids.get_mut(id)) {
+            let id_index = self.completions.remove(completion).map(|it| it.id_index);
+            if let Some(metadata) =
+                id_index.and_then(|id_index| self.metadata_cache.get_mut(id_index))
+            {
                 metadata.pending_state = None;
             }
         } else if let Some(it) = self.completions.get_mut(completion) {

@@ -8,20 +8,22 @@ use foldhash::fast::FixedState;
 use hashbrown::HashSet;
 use tracing::{info, warn};
 
-use super::completion::Completion;
+use super::completion::PendingCompletion;
 use super::config::TransactionConfig;
 use super::decision::{
     TransactionDecision, check_producer, decide_add_with, decide_end, decide_init,
 };
 use super::effect::{TransactionAnswer, TransactionEffect, TransactionOutput, TransactionWrite};
-use super::entry::{ListPool, PartitionChange, ProducerKey, TransactionEntry, TransactionState};
+use super::entry::{
+    PartitionChange, PartitionListPool, ProducerKey, TransactionEntry, TransactionState,
+};
+use super::generational_slab::{GenerationalSlab, Key};
 use super::record::batch_bytes_bound;
 use super::request::{
     AddPartitions, EndTransaction, InitProducerId, TransactionEnv, TransactionError,
 };
-use super::slots::{GenerationalSlab, Key};
-use super::stats::{TransactionCounters, Usage, id_bytes, list_bytes};
-use super::time::{Deadlines, ExpirationOrder, NEVER, Timer};
+use super::stats::{TransactionCounters, UsageTotals, id_bytes, list_bytes};
+use super::time::{Deadlines, ExpirationOrder, NO_DEADLINE, Timer};
 use super::write::{DeferredEvent, Write};
 use crate::coordinator::Status;
 use crate::request_id::RequestId;
@@ -32,7 +34,7 @@ use crate::topic::{TopicName, TopicPartition};
 /// The in-memory state of a transactional id.
 #[derive(Clone, Debug)]
 pub(super) struct TransactionMetadata {
-    pub(super) id: Box<str>,
+    pub(super) transactional_id: Box<str>,
     pub(super) entry: TransactionEntry,
     /// When the coordinator checks whether the open transaction has timed out.
     pub(super) timeout_deadline: Monotonic,
@@ -43,12 +45,12 @@ pub(super) struct TransactionMetadata {
     pub(super) pending_state: Option<TransactionState>,
     /// The epoch was bumped to fence the producer, and the write failed. Kafka:
     /// `hasFailedEpochFence`.
-    pub(super) has_failed_fence: bool,
+    pub(super) has_failed_epoch_fence: bool,
 }
 
 impl Named for TransactionMetadata {
     fn name(&self) -> &str {
-        &self.id
+        &self.transactional_id
     }
 }
 
@@ -65,21 +67,23 @@ pub struct TransactionCoordinator {
     /// watermark reaches this offset.
     pub(super) loaded_end_offset: Option<i64>,
     pub(super) high_watermark: i64,
-    pub(super) ids: Registry<TransactionMetadata>,
+    /// The metadata by transactional id, and by a dense index (`id_index`). Kafka:
+    /// `transactionMetadataCache`.
+    pub(super) metadata_cache: Registry<TransactionMetadata>,
     pub(super) writes: GenerationalSlab<Write>,
     /// Appended writes by the offset of their last record.
     pub(super) uncommitted_writes: BinaryHeap<Reverse<(i64, Key)>>,
-    pub(super) completions: GenerationalSlab<Completion>,
+    pub(super) completions: GenerationalSlab<PendingCompletion>,
     pub(super) deadlines: Deadlines,
     pub(super) expiration_order: ExpirationOrder,
     pub(super) effects: VecDeque<TransactionEffect>,
     pub(super) counters: TransactionCounters,
-    pub(super) usage: Usage,
+    pub(super) usage: UsageTotals,
     /// Interns the topic names of replayed records, so that entries share them.
     pub(super) topic_names: HashSet<TopicName, FixedState>,
     /// Reused for the key and the value of each record.
     pub(super) record_buffers: (Vec<u8>, Vec<u8>),
-    pub(super) list_pool: ListPool,
+    pub(super) list_pool: PartitionListPool,
 }
 
 impl TransactionCoordinator {
@@ -89,7 +93,7 @@ impl TransactionCoordinator {
     /// [loaded](Self::loaded_at).
     pub fn new(config: TransactionConfig, epoch: i32) -> Self {
         Self {
-            ids: Registry::new(config.hash_seed),
+            metadata_cache: Registry::new(config.hash_seed),
             expiration_order: ExpirationOrder::new(config.expiration_ms),
             topic_names: HashSet::with_hasher(FixedState::with_seed(config.hash_seed)),
             config,
@@ -103,9 +107,9 @@ impl TransactionCoordinator {
             deadlines: Deadlines::new(),
             effects: VecDeque::new(),
             counters: TransactionCounters::default(),
-            usage: Usage::default(),
+            usage: UsageTotals::default(),
             record_buffers: (Vec::new(), Vec::new()),
-            list_pool: ListPool::default(),
+            list_pool: PartitionListPool::default(),
         }
     }
 
@@ -159,21 +163,24 @@ impl TransactionCoordinator {
     /// [`next_deadline`](Self::next_deadline) is in the future.
     ///
     /// One call does one of these: it aborts a transaction that has timed out, retries failed
-    /// markers or a failed completion record, fails a request whose write is not committed in time,
-    /// or checks up to 4,096 transactional ids for expiration.
+    /// markers or a failed write of a `CompleteCommit` or `CompleteAbort` record, fails a request
+    /// whose write is not committed in time, or checks up to 4,096 transactional ids for
+    /// expiration.
     pub fn handle_timeout(&mut self, env: &mut TransactionEnv<'_>) {
-        let has_deadline = |id, at| self.ids.get(id).is_some_and(|it| it.timeout_deadline == at);
+        let has_deadline = |id_index, at| {
+            self.metadata_cache.get(id_index).is_some_and(|it| it.timeout_deadline == at)
+        };
         match self.deadlines.pop_expired(env.now) {
-            Some(Timer::Timeout(id, at)) if has_deadline(id, at) => {
-                self.abort_if_timed_out(id, env);
+            Some(Timer::TransactionTimeout(id_index, at)) if has_deadline(id_index, at) => {
+                self.abort_if_timed_out(id_index, env);
             }
-            None | Some(Timer::Timeout(..)) => {}
-            Some(Timer::Retry(completion)) => self.retry(completion, env),
-            Some(Timer::Write(write)) => self.write_timed_out(write),
-            Some(Timer::Expiry) => {
+            None | Some(Timer::TransactionTimeout(..)) => {}
+            Some(Timer::CompletionRetry(completion)) => self.retry(completion, env),
+            Some(Timer::WriteTimeout(write)) => self.write_timed_out(write),
+            Some(Timer::ExpirationCheck) => {
                 let delay_ms =
-                    if self.expire_chunk(env) { self.config.expiry_interval_ms } else { 0 };
-                self.deadlines.expiry = env.now.saturating_add(delay_ms);
+                    if self.expire_next_ids(env) { self.config.expiry_interval_ms } else { 0 };
+                self.deadlines.expiration_check = env.now.saturating_add(delay_ms);
             }
         }
     }
@@ -189,13 +196,13 @@ impl TransactionCoordinator {
         init: &InitProducerId<'_>,
         env: &mut TransactionEnv<'_>,
     ) {
-        if let Err(error) = self.try_init(request, init, env) {
+        if let Err(error) = self.try_init_producer_id(request, init, env) {
             log_request_error(init.transactional_id, error);
             self.fail_request(DeferredEvent::InitProducerId, Some(request), error);
         }
     }
 
-    fn try_init(
+    fn try_init_producer_id(
         &mut self,
         request: RequestId,
         init: &InitProducerId<'_>,
@@ -203,15 +210,15 @@ impl TransactionCoordinator {
     ) -> Result<(), TransactionError> {
         self.config.check(init)?;
         self.check_ready()?;
-        let id = match self.ids.find(init.transactional_id) {
-            Some(id) => id,
-            None => self.add_id(init, env)?,
+        let id_index = match self.metadata_cache.find(init.transactional_id) {
+            Some(id_index) => id_index,
+            None => self.create_metadata(init, env)?,
         };
-        let metadata = self.ids.get(id).ok_or(TransactionError::UnknownId)?;
+        let metadata = self.metadata_cache.get(id_index).ok_or(TransactionError::UnknownId)?;
         let (values, mut init) = (&metadata.entry.values, *init);
         if values.state != TransactionState::Ongoing {
             self.check_pending_writes()?;
-        } else if metadata.has_failed_fence {
+        } else if metadata.has_failed_epoch_fence {
             // Fencing bumped the epoch in memory, but its write failed, so the log still has the
             // previous epoch. A request with the logged epoch may retry the abort.
             let logged_producer =
@@ -220,45 +227,49 @@ impl TransactionCoordinator {
         }
         match decide_init(&metadata.entry, metadata.pending_state.is_some(), &init, env)? {
             TransactionDecision::Write(change) => {
-                self.write(id, change, DeferredEvent::InitProducerId, Some(request), env);
+                self.write(id_index, change, DeferredEvent::InitProducerId, Some(request), env);
             }
-            TransactionDecision::Abort => self.abort(id, Some(request), env)?,
+            TransactionDecision::Abort => self.abort(id_index, Some(request), env)?,
             TransactionDecision::Answer(_) => debug_assert!(false, "every success is written"),
         }
         Ok(())
     }
 
-    fn add_id(
+    fn create_metadata(
         &mut self,
         init: &InitProducerId<'_>,
         env: &mut TransactionEnv<'_>,
     ) -> Result<u32, TransactionError> {
-        let ids = self.ids.len();
+        let ids = self.metadata_cache.len();
         if ids >= self.config.ids_max {
             return Err(TransactionError::TooManyIds { ids });
         }
         self.check_bytes(id_bytes(init.transactional_id), self.config.bytes_max / 4 * 3)?;
         self.check_pending_writes()?;
         let entry = TransactionEntry::new(env.take_producer_id()?, init.timeout(), env.time);
-        Ok(self.insert_id(init.transactional_id, entry))
+        Ok(self.insert_metadata(init.transactional_id, entry))
     }
 
-    /// Inserts a new transactional id, and returns its index.
-    pub(super) fn insert_id(&mut self, id: &str, entry: TransactionEntry) -> u32 {
-        self.usage.add(id, &entry);
-        self.ids.find_or_insert(id, || TransactionMetadata {
-            id: id.into(),
+    /// Inserts a new transactional id, and returns its index in `metadata_cache`.
+    pub(super) fn insert_metadata(
+        &mut self,
+        transactional_id: &str,
+        entry: TransactionEntry,
+    ) -> u32 {
+        self.usage.add(transactional_id, &entry);
+        self.metadata_cache.find_or_insert(transactional_id, || TransactionMetadata {
+            transactional_id: transactional_id.into(),
             entry,
-            timeout_deadline: NEVER,
+            timeout_deadline: NO_DEADLINE,
             expiration_bucket: i32::MAX,
             pending_state: None,
-            has_failed_fence: false,
+            has_failed_epoch_fence: false,
         })
     }
 
-    pub(super) fn remove_id(&mut self, id: u32) {
-        if let Some(metadata) = self.ids.remove(id) {
-            self.usage.remove(&metadata.id, &metadata.entry);
+    pub(super) fn remove_metadata(&mut self, id_index: u32) {
+        if let Some(metadata) = self.metadata_cache.remove(id_index) {
+            self.usage.remove(&metadata.transactional_id, &metadata.entry);
         }
     }
 
@@ -274,21 +285,21 @@ impl TransactionCoordinator {
         env: &mut TransactionEnv<'_>,
     ) {
         let mut list = self.list_pool.take();
-        if let Err(error) = self.try_add(request, add, &mut list, env) {
+        if let Err(error) = self.try_add_partitions(request, add, &mut list, env) {
             log_request_error(add.transactional_id, error);
             self.fail_request(DeferredEvent::AddPartitions, Some(request), error);
         }
         self.list_pool.recycle(list);
     }
 
-    fn try_add(
+    fn try_add_partitions(
         &mut self,
         request: RequestId,
         add: &AddPartitions<'_>,
         list: &mut Vec<TopicPartition>,
         env: &TransactionEnv<'_>,
     ) -> Result<(), TransactionError> {
-        let (id, metadata) = self.find(add.transactional_id, add.producer)?;
+        let (id_index, metadata) = self.find(add.transactional_id, add.producer)?;
         let (entry, is_pending) = (&metadata.entry, metadata.pending_state.is_some());
         let TransactionDecision::Write(change) =
             decide_add_with(entry, is_pending, add, env.time, list)?
@@ -300,7 +311,7 @@ impl TransactionCoordinator {
             // Deviation: Kafka leaves this size check to the log, which may accept the record that
             // adds the partitions, and then reject the slightly larger record that ends the
             // transaction.
-            let bytes = batch_bytes_bound(&metadata.id, [&entry.partitions, added]);
+            let bytes = batch_bytes_bound(&metadata.transactional_id, [&entry.partitions, added]);
             let max = self.config.batch_max_bytes;
             if bytes > max {
                 return Err(TransactionError::RecordTooLarge { bytes, max });
@@ -310,7 +321,7 @@ impl TransactionCoordinator {
             self.check_bytes(list_bytes(added), bytes_max)?;
         }
         self.check_pending_writes()?;
-        self.write(id, change, DeferredEvent::AddPartitions, Some(request), env);
+        self.write(id_index, change, DeferredEvent::AddPartitions, Some(request), env);
         Ok(())
     }
 
@@ -324,12 +335,16 @@ impl TransactionCoordinator {
         end: &EndTransaction<'_>,
         env: &mut TransactionEnv<'_>,
     ) {
-        let decision = self.find(end.transactional_id, end.producer).and_then(|(id, metadata)| {
-            Ok((id, decide_end(&metadata.entry, metadata.pending_state.is_some(), end, env)?))
-        });
+        let decision =
+            self.find(end.transactional_id, end.producer).and_then(|(id_index, metadata)| {
+                Ok((
+                    id_index,
+                    decide_end(&metadata.entry, metadata.pending_state.is_some(), end, env)?,
+                ))
+            });
         match decision {
-            Ok((id, TransactionDecision::Write(change))) => {
-                self.write(id, change, DeferredEvent::EndTxn, Some(request), env);
+            Ok((id_index, TransactionDecision::Write(change))) => {
+                self.write(id_index, change, DeferredEvent::EndTxn, Some(request), env);
             }
             Ok((_, TransactionDecision::Answer(producer))) => {
                 self.respond(request, TransactionAnswer::EndTransaction(Ok(producer)));
@@ -402,8 +417,8 @@ impl TransactionCoordinator {
             return Err(TransactionError::NoId);
         }
         self.check_ready()?;
-        let index = self.ids.find(transactional_id);
-        let metadata = index.and_then(|index| Some((index, self.ids.get(index)?)));
+        let index = self.metadata_cache.find(transactional_id);
+        let metadata = index.and_then(|index| Some((index, self.metadata_cache.get(index)?)));
         metadata.ok_or(TransactionError::UnknownProducer { received })
     }
 

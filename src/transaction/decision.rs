@@ -35,7 +35,7 @@ pub enum TransactionDecision {
 }
 
 /// Builds the change from `from` to `to`. Its previous producer id is the producer id of `from`.
-const fn change(
+const fn build_change(
     from: &TransactionValues,
     to: TransactionValues,
     partitions: PartitionChange,
@@ -96,7 +96,11 @@ pub fn decide_init(
                 last_producer_epoch: expected.epoch,
                 ..values_after_init(current, request, env.time)
             };
-            return Ok(TransactionDecision::Write(change(current, values, PartitionChange::Clear)));
+            return Ok(TransactionDecision::Write(build_change(
+                current,
+                values,
+                PartitionChange::Clear,
+            )));
         }
         Some(expected) => return Err(fenced(expected)),
     };
@@ -111,7 +115,7 @@ pub fn decide_init(
         last_producer_epoch,
         ..values_after_init(current, request, env.time)
     };
-    let mut change = change(current, values, PartitionChange::Clear);
+    let mut change = build_change(current, values, PartitionChange::Clear);
     if request.expected.is_none() {
         // The previous producer id lets a producer retry after a rotation of its producer id. A new
         // producer instance must fence that producer, so the old id is not recorded. This differs
@@ -123,9 +127,9 @@ pub fn decide_init(
 
 /// The epoch with which a producer that missed the last epoch bump may retry.
 ///
-/// Deviation: the log does not store this epoch, so Kafka fences such a producer after a load. This
-/// function derives the epoch from the record where possible: after a commit or abort that bumped
-/// the epoch, and after a change of the producer id.
+/// Deviation: the log does not store this epoch, so Kafka fences such a producer after a
+/// coordinator failover. This function derives the epoch from the record where possible: after a
+/// commit or abort that bumped the epoch, and after a change of the producer id.
 const fn retry_epoch(values: &TransactionValues) -> i16 {
     let previous = values.previous_producer_id;
     let is_complete =
@@ -188,19 +192,19 @@ pub(super) fn decide_add_with(
     if current.state.is_prepared() {
         return Err(TransactionError::Concurrent);
     }
-    let is_open = current.state == TransactionState::Ongoing;
+    let is_ongoing = current.state == TransactionState::Ongoing;
     new_partitions(entry, request.partitions, added);
-    if is_open && added.is_empty() {
+    if is_ongoing && added.is_empty() {
         return Ok(TransactionDecision::Answer(None));
     }
     let values = TransactionValues {
         state: TransactionState::Ongoing,
-        started: if is_open { current.started } else { now },
+        started: if is_ongoing { current.started } else { now },
         updated: now,
         client_version: request.client_version,
         ..*current
     };
-    Ok(TransactionDecision::Write(change(
+    Ok(TransactionDecision::Write(build_change(
         current,
         values,
         PartitionChange::Add(core::mem::take(added)),
@@ -211,10 +215,10 @@ pub(super) fn decide_add_with(
 /// duplicates.
 fn new_partitions(
     entry: &TransactionEntry,
-    listed: &[TopicPartitions<'_>],
+    requested: &[TopicPartitions<'_>],
     added: &mut Vec<TopicPartition>,
 ) {
-    for &TopicPartitions { topic, partitions } in listed {
+    for &TopicPartitions { topic, partitions } in requested {
         let new = partitions.iter().filter(|&&partition| !entry.has_partition(topic, partition));
         added.extend(new.map(|&partition| TopicPartition { topic: topic.clone(), partition }));
     }
@@ -270,7 +274,7 @@ pub fn decide_end(
                 client_version: TransactionVersion::V0,
                 ..*current
             };
-            Ok(TransactionDecision::Write(change(current, values, PartitionChange::Keep)))
+            Ok(TransactionDecision::Write(build_change(current, values, PartitionChange::Keep)))
         }
         (TransactionState::PrepareCommit, true) | (TransactionState::PrepareAbort, false) => {
             Err(TransactionError::Concurrent)
@@ -324,7 +328,7 @@ fn decide_end_with_new_epoch(
     match (state, request.commit) {
         (Ongoing, commit) => {
             let values = prepare_with_epoch_bump(current, prepare_state(commit), env)?;
-            Ok(TransactionDecision::Write(change(current, values, PartitionChange::Keep)))
+            Ok(TransactionDecision::Write(build_change(current, values, PartitionChange::Keep)))
         }
         // An abort of a transaction without partitions. The client cannot know whether a partition
         // was added, so the abort succeeds and bumps the epoch.
@@ -334,7 +338,7 @@ fn decide_end_with_new_epoch(
                 started,
                 ..prepare_with_epoch_bump(current, PrepareAbort, env)?
             };
-            Ok(TransactionDecision::Write(change(current, values, PartitionChange::Keep)))
+            Ok(TransactionDecision::Write(build_change(current, values, PartitionChange::Keep)))
         }
         (PrepareCommit, true) | (PrepareAbort, false) => Err(TransactionError::Concurrent),
         (CompleteCommit, true) | (CompleteAbort, false) if is_retry => {
@@ -401,7 +405,7 @@ pub fn decide_abort(
             ..*current
         }
     };
-    Ok(change(current, values, PartitionChange::Keep))
+    Ok(build_change(current, values, PartitionChange::Keep))
 }
 
 /// Returns the change to `CompleteCommit` or `CompleteAbort`, to be written when every partition
@@ -429,7 +433,7 @@ pub fn decide_completion(entry: &TransactionEntry, now: Timestamp) -> EntryChang
         updated: now,
         ..*current
     };
-    change(current, values, PartitionChange::Clear)
+    build_change(current, values, PartitionChange::Clear)
 }
 
 const fn prepare_state(commit: bool) -> TransactionState {

@@ -3,8 +3,8 @@
 use alloc::vec::Vec;
 
 use super::entry::ProducerKey;
+use super::generational_slab::Key;
 use super::request::TransactionError;
-use super::slots::Key;
 use crate::error_code::ErrorCode;
 use crate::request_id::RequestId;
 use crate::time::Timestamp;

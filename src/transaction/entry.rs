@@ -237,12 +237,12 @@ impl TransactionEntry {
 
     /// Applies a committed change. O(partitions) if it adds partitions, else O(1).
     pub fn apply(&mut self, change: EntryChange) {
-        self.apply_with(change, &mut ListPool::default());
+        self.apply_with(change, &mut PartitionListPool::default());
     }
 
     /// Like [`apply`](Self::apply), but returns lists that are no longer needed to `list_pool`.
     #[inline]
-    pub(super) fn apply_with(&mut self, change: EntryChange, list_pool: &mut ListPool) {
+    pub(super) fn apply_with(&mut self, change: EntryChange, list_pool: &mut PartitionListPool) {
         self.values = change.values;
         match change.partitions {
             PartitionChange::Keep => {}
@@ -271,9 +271,9 @@ impl TransactionEntry {
 
 /// Emptied lists of partitions for reuse, so that a transaction allocates nothing.
 #[derive(Clone, Debug, Default)]
-pub(super) struct ListPool(Vec<Vec<TopicPartition>>);
+pub(super) struct PartitionListPool(Vec<Vec<TopicPartition>>);
 
-impl ListPool {
+impl PartitionListPool {
     /// Lists with a larger capacity are freed, so that a few large transactions do not hold memory
     /// forever.
     const CAPACITY_MAX: usize = 64;

@@ -42,13 +42,13 @@ impl core::fmt::Debug for TransactionFilter<'_> {
 
 impl TransactionFilter<'_> {
     /// Whether a transactional id passes all filters other than `producer_ids`.
-    fn passes(&self, id: &str, entry: &TransactionEntry, now: Timestamp) -> bool {
+    fn passes(&self, transactional_id: &str, entry: &TransactionEntry, now: Timestamp) -> bool {
         let values = &entry.values;
         let is_open = values.state == TransactionState::Ongoing || values.state.is_prepared();
         let is_older = |&ms: &i64| is_open && now.millis_since(values.started) > ms;
         self.states.is_none_or(|states| states.contains(&values.state))
             && self.longer_than_ms.as_ref().is_none_or(is_older)
-            && self.matches.is_none_or(|matches| matches(id))
+            && self.matches.is_none_or(|matches| matches(transactional_id))
     }
 }
 
@@ -67,8 +67,8 @@ impl TransactionCoordinator {
             return Err(TransactionError::NoId);
         }
         self.check_ready()?;
-        let index = self.ids.find(transactional_id);
-        let metadata = index.and_then(|index| self.ids.get(index));
+        let index = self.metadata_cache.find(transactional_id);
+        let metadata = index.and_then(|index| self.metadata_cache.get(index));
         metadata.map(|metadata| &metadata.entry).ok_or(TransactionError::UnknownId)
     }
 
@@ -86,12 +86,12 @@ impl TransactionCoordinator {
         self.check_ready()?;
         let mut producer_ids = filter.producer_ids.to_vec();
         sort(&mut producer_ids);
-        let ids = self.ids.iter().filter(move |it| {
+        let ids = self.metadata_cache.iter().filter(move |it| {
             let producer_id = &it.entry.values.producer_id;
             (producer_ids.is_empty() || producer_ids.binary_search(producer_id).is_ok())
-                && filter.passes(&it.id, &it.entry, now)
+                && filter.passes(&it.transactional_id, &it.entry, now)
         });
-        Ok(ids.map(|it| (&*it.id, it.entry.values.producer(), it.entry.values.state)))
+        Ok(ids.map(|it| (&*it.transactional_id, it.entry.values.producer(), it.entry.values.state)))
     }
 
     /// Hooks for conformance tests. Hosts do not need them.
@@ -112,31 +112,37 @@ impl Inspect<'_> {
     pub fn entries(
         &self,
     ) -> impl Iterator<Item = (&str, &TransactionEntry, Option<TransactionState>, bool)> {
-        let ids = self.0.ids.iter();
+        let ids = self.0.metadata_cache.iter();
         ids.map(|metadata| {
-            (&*metadata.id, &metadata.entry, metadata.pending_state, metadata.has_failed_fence)
+            (
+                &*metadata.transactional_id,
+                &metadata.entry,
+                metadata.pending_state,
+                metadata.has_failed_epoch_fence,
+            )
         })
     }
 
     /// Aborts all transactions that have timed out.
     pub fn abort_timed_out(&mut self, env: &mut TransactionEnv<'_>) {
-        let timed_out: Vec<u32> = { self.0.ids.iter_mut() }
+        let timed_out: Vec<u32> = { self.0.metadata_cache.iter_mut() }
             .filter(|(_, metadata)| {
                 metadata.entry.values.timeout_at().is_some_and(|at| at <= env.time)
             })
-            .map(|(id, _)| id)
+            .map(|(id_index, _)| id_index)
             .collect();
-        for id in timed_out {
-            self.0.abort_if_timed_out(id, env);
+        for id_index in timed_out {
+            self.0.abort_if_timed_out(id_index, env);
         }
     }
 
     /// Expires unused transactional ids.
     pub fn expire(&mut self, env: &TransactionEnv<'_>) {
-        while !self.0.expire_chunk(env) {}
+        while !self.0.expire_next_ids(env) {}
     }
 
-    /// Retries failed completion records, and resends the markers whose backoff has elapsed.
+    /// Retries failed writes of `CompleteCommit` and `CompleteAbort` records, and resends the
+    /// markers whose backoff has elapsed.
     pub fn retry(&mut self, env: &TransactionEnv<'_>) {
         self.0.retry_all(env);
     }

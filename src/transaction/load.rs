@@ -38,20 +38,20 @@ impl TransactionCoordinator {
         key: &[u8],
         value: Option<&[u8]>,
     ) -> Result<(), TransactionRecordError> {
-        let id = decode_transaction_key(key)?;
+        let transactional_id = decode_transaction_key(key)?;
         let topic_names = &mut self.topic_names;
         let topic =
             |name: &str| topic_names.get_or_insert_with(name, |it| TopicName::from(it)).clone();
         let entry = value.map(|value| decode_value(value, topic)).transpose()?;
-        match (self.ids.find_mut(id), entry) {
+        match (self.metadata_cache.find_mut(transactional_id), entry) {
             (Some((_, metadata)), Some(entry)) => {
-                self.usage.remove(id, &metadata.entry);
-                self.usage.add(id, &entry);
+                self.usage.remove(transactional_id, &metadata.entry);
+                self.usage.add(transactional_id, &entry);
                 metadata.entry = entry;
             }
-            (Some((index, _)), None) => self.remove_id(index),
+            (Some((index, _)), None) => self.remove_metadata(index),
             (None, Some(entry)) => {
-                self.insert_id(id, entry);
+                self.insert_metadata(transactional_id, entry);
             }
             (None, None) => {}
         }
@@ -91,27 +91,27 @@ impl TransactionCoordinator {
         self.status = Status::Ready;
         self.topic_names = HashSet::default();
         let (mut prepared, mut ongoing) = (Vec::new(), Vec::new());
-        for (id, metadata) in self.ids.iter_mut() {
-            self.expiration_order.put(id, metadata);
+        for (id_index, metadata) in self.metadata_cache.iter_mut() {
+            self.expiration_order.insert(id_index, metadata);
             match metadata.entry.values.state {
-                TransactionState::Ongoing => ongoing.push(id),
-                state if state.is_prepared() => prepared.push(id),
+                TransactionState::Ongoing => ongoing.push(id_index),
+                state if state.is_prepared() => prepared.push(id_index),
                 _ => {}
             }
         }
         info!(
             coordinator_epoch = self.epoch,
-            ids = self.ids.len(),
+            ids = self.metadata_cache.len(),
             ongoing = ongoing.len(),
             completing = prepared.len(),
             "transaction coordinator loaded"
         );
-        for id in prepared {
-            self.start_completion(id, env);
+        for id_index in prepared {
+            self.start_completion(id_index, env);
         }
-        for id in ongoing {
-            self.schedule_timeout(id, env.now, env);
+        for id_index in ongoing {
+            self.schedule_timeout(id_index, env.now, env);
         }
-        self.deadlines.expiry = env.now.saturating_add(self.config.expiry_interval_ms);
+        self.deadlines.expiration_check = env.now.saturating_add(self.config.expiry_interval_ms);
     }
 }

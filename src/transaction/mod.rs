@@ -7,8 +7,8 @@
 //! 1. assigns a producer id and epoch, which fence earlier producers with the same
 //!    transactional id,
 //! 2. tracks which partitions belong to the open transaction,
-//! 3. ends the transaction: it logs the decision, then has a marker written to each of those
-//!    partitions,
+//! 3. ends the transaction: it writes `PrepareCommit` or `PrepareAbort`, then has a marker written
+//!    to each of those partitions,
 //! 4. aborts transactions that stay open for too long, and expires transactional ids that are no
 //!    longer used.
 //!
@@ -145,7 +145,7 @@
 //! | the broker is elected for a partition | call [`new`](TransactionCoordinator::new), [`replay`](TransactionCoordinator::replay) for each record, and [`loaded_at`](TransactionCoordinator::loaded_at) |
 //! | a request comes | find the coordinator with [`Coordinators`](crate::Coordinators), then call [`init_producer_id`](TransactionCoordinator::init_producer_id), [`add_partitions`](TransactionCoordinator::add_partitions), [`verify`](TransactionCoordinator::verify), [`end_transaction`](TransactionCoordinator::end_transaction), [`describe`](TransactionCoordinator::describe) or [`list`](TransactionCoordinator::list) |
 //! | after each call | [poll](TransactionCoordinator::poll) the outputs, and execute them |
-//! | the log has appended or refused a write | call [`appended_at`](TransactionCoordinator::appended_at) |
+//! | the log has appended or rejected a write | call [`appended_at`](TransactionCoordinator::appended_at) |
 //! | the high watermark has moved, in this leader epoch | call [`committed`](TransactionCoordinator::committed) |
 //! | a `WriteTxnMarkers` request has got its response, or has failed | call [`marked`](TransactionCoordinator::marked) |
 //! | [`next_deadline`](TransactionCoordinator::next_deadline) has come | call [`handle_timeout`](TransactionCoordinator::handle_timeout) |
@@ -171,7 +171,7 @@
 //! - TX-6: no client gets an epoch above 32766.
 //! - TX-7: all markers of a transaction have the same outcome, under every coordinator.
 //! - TX-8: each partition that was added gets the marker, unless it was deleted.
-//! - TX-9: when `EndTxn` succeeds, its decision is committed.
+//! - TX-9: when `EndTxn` succeeds, its `PrepareCommit` or `PrepareAbort` record is committed.
 //! - TX-10: from transaction version 2 on, the markers of two transactions of a producer id have
 //!   different epochs.
 //! - TX-11: once a producer is initialized, requests of earlier producers get an error.
@@ -195,11 +195,11 @@ mod coordinator;
 mod decision;
 mod effect;
 mod entry;
+mod generational_slab;
 mod listing;
 mod load;
 mod record;
 mod request;
-mod slots;
 mod stats;
 mod time;
 mod write;

@@ -130,7 +130,10 @@ pub fn encode_transaction_value(
 
 /// An upper bound on the size of a batch that holds any record of a transaction with these
 /// partitions, in either format. O(partitions).
-pub(super) fn batch_bytes_bound(id: &str, partitions: [&[TopicPartition]; 2]) -> usize {
+pub(super) fn batch_bytes_bound(
+    transactional_id: &str,
+    partitions: [&[TopicPartition]; 2],
+) -> usize {
     /// The framing of the record and its key, the fixed fields, and all tagged fields.
     const RECORD_OVERHEAD: usize = 27 + 38 + 25;
     /// The length of a topic's name, the number of its partitions, and its tagged fields.
@@ -142,7 +145,7 @@ pub(super) fn batch_bytes_bound(id: &str, partitions: [&[TopicPartition]; 2]) ->
         let name = partitions.first().map_or(0, |it| it.topic.len());
         TOPIC_OVERHEAD + name + size_of::<i32>() * partitions.len()
     });
-    BATCH_HEADER_SIZE + RECORD_OVERHEAD + id.len() + bytes.sum::<usize>()
+    BATCH_HEADER_SIZE + RECORD_OVERHEAD + transactional_id.len() + bytes.sum::<usize>()
 }
 
 fn put_tagged_fields(values: &TransactionValues, out: &mut Vec<u8>) {

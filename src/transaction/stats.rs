@@ -19,7 +19,7 @@ pub struct TransactionCounters {
     /// Markers that a partition rejected with an unexpected error. They are retried. If the count
     /// keeps growing, an operator has to look at that partition.
     pub refused_markers: u64,
-    /// Failed writes of completion records. They are retried.
+    /// Failed writes of `CompleteCommit` and `CompleteAbort` records. They are retried.
     pub failed_completions: u64,
 }
 
@@ -31,7 +31,8 @@ pub struct TransactionStats {
     pub ids: usize,
     /// Transactions in the state `Ongoing`.
     pub ongoing: usize,
-    /// Prepared transactions, which wait for markers or for their completion record.
+    /// Prepared transactions, which wait for markers or for their `CompleteCommit` or
+    /// `CompleteAbort` record.
     pub completing: usize,
     /// Writes that have neither been committed nor failed.
     pub pending_writes: usize,
@@ -44,32 +45,32 @@ pub struct TransactionStats {
 
 /// Totals over all transactional ids and pending writes, updated with each change.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Usage {
+pub(super) struct UsageTotals {
     pub(super) bytes: usize,
     /// The part of `bytes` that transactional ids use, without their partitions.
     pub(super) id_bytes: usize,
     ongoing: usize,
 }
 
-impl Usage {
-    pub(super) fn add(&mut self, id: &str, entry: &TransactionEntry) {
-        self.bytes += id_bytes(id) + list_bytes(&entry.partitions);
-        self.id_bytes += id_bytes(id);
+impl UsageTotals {
+    pub(super) fn add(&mut self, transactional_id: &str, entry: &TransactionEntry) {
+        self.bytes += id_bytes(transactional_id) + list_bytes(&entry.partitions);
+        self.id_bytes += id_bytes(transactional_id);
         self.ongoing += usize::from(entry.values.state == TransactionState::Ongoing);
     }
 
-    pub(super) fn remove(&mut self, id: &str, entry: &TransactionEntry) {
-        self.bytes -= id_bytes(id) + list_bytes(&entry.partitions);
-        self.id_bytes -= id_bytes(id);
+    pub(super) fn remove(&mut self, transactional_id: &str, entry: &TransactionEntry) {
+        self.bytes -= id_bytes(transactional_id) + list_bytes(&entry.partitions);
+        self.id_bytes -= id_bytes(transactional_id);
         self.ongoing -= usize::from(entry.values.state == TransactionState::Ongoing);
     }
 }
 
 /// The estimated memory of a transactional id, without its partitions.
-pub(super) const fn id_bytes(id: &str) -> usize {
+pub(super) const fn id_bytes(transactional_id: &str) -> usize {
     /// The bytes per transactional id in the hash table, the expiration order and the timeout heap.
     const INDEX_BYTES: usize = 48;
-    size_of::<TransactionMetadata>() + INDEX_BYTES + id.len()
+    size_of::<TransactionMetadata>() + INDEX_BYTES + transactional_id.len()
 }
 
 /// The allocated bytes of a partition list. Removing partitions does not reduce them.
@@ -81,7 +82,7 @@ impl TransactionCoordinator {
     /// Returns the coordinator's gauges and counters. O(1).
     pub const fn stats(&self) -> TransactionStats {
         TransactionStats {
-            ids: self.ids.len(),
+            ids: self.metadata_cache.len(),
             ongoing: self.usage.ongoing,
             completing: self.completions.len(),
             pending_writes: self.writes.len(),

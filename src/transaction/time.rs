@@ -8,15 +8,15 @@ use tracing::info;
 use super::coordinator::{TransactionCoordinator, TransactionMetadata};
 use super::decision::decide_abort;
 use super::entry::TransactionState;
+use super::generational_slab::Key;
 use super::request::{TransactionEnv, TransactionError};
-use super::slots::Key;
 use super::write::DeferredEvent;
 use crate::codec::BATCH_HEADER_SIZE;
 use crate::request_id::RequestId;
 use crate::time::{Monotonic, Timestamp};
 
 /// The sentinel for no deadline.
-pub(super) const NEVER: Monotonic = Monotonic::from_millis(i64::MAX);
+pub(super) const NO_DEADLINE: Monotonic = Monotonic::from_millis(i64::MAX);
 
 /// The maximum number of transactional ids that one call checks for expiration.
 const MAX_EXPIRATION_CHECKS_PER_CALL: usize = 4_096;
@@ -32,15 +32,16 @@ const PRODUCER_ID_BACKOFF_MS: i64 = 1_000;
 /// An expired timer.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Timer {
-    /// An open transaction may have timed out. Contains the index of its transactional id, and the
-    /// deadline.
-    Timeout(u32, Monotonic),
-    /// The retry backoff of a completion has elapsed.
-    Retry(Key),
+    /// An open transaction may have timed out. Contains the index of its transactional id in
+    /// `metadata_cache`, and the deadline.
+    TransactionTimeout(u32, Monotonic),
+    /// The backoff before a retry of markers, or of a `CompleteCommit` or `CompleteAbort` record,
+    /// has elapsed.
+    CompletionRetry(Key),
     /// An appended write was not committed in time.
-    Write(Key),
+    WriteTimeout(Key),
     /// The next check for expired transactional ids.
-    Expiry,
+    ExpirationCheck,
 }
 
 /// The coordinator's timers, ordered by deadline.
@@ -55,7 +56,7 @@ pub(super) struct Deadlines {
     /// pending; later entries may be stale.
     pub(super) writes: VecDeque<(Monotonic, Key)>,
     /// The next expiration check. Always set once the coordinator is loaded.
-    pub(super) expiry: Monotonic,
+    pub(super) expiration_check: Monotonic,
 }
 
 impl Deadlines {
@@ -65,7 +66,7 @@ impl Deadlines {
             stale_count: 0,
             retries: BTreeSet::new(),
             writes: VecDeque::new(),
-            expiry: NEVER,
+            expiration_check: NO_DEADLINE,
         }
     }
 
@@ -74,28 +75,29 @@ impl Deadlines {
     }
 
     pub(super) fn next(&self) -> Option<Monotonic> {
-        let timeout = self.next_timeout().map_or(NEVER, |(at, _)| at);
-        let retry = self.retries.first().map_or(NEVER, |&(at, _)| at);
-        let write = self.writes.front().map_or(NEVER, |&(at, _)| at);
-        Some(timeout.min(retry).min(write).min(self.expiry)).filter(|&at| at != NEVER)
+        let timeout = self.next_timeout().map_or(NO_DEADLINE, |(at, _)| at);
+        let retry = self.retries.first().map_or(NO_DEADLINE, |&(at, _)| at);
+        let write = self.writes.front().map_or(NO_DEADLINE, |&(at, _)| at);
+        Some(timeout.min(retry).min(write).min(self.expiration_check))
+            .filter(|&at| at != NO_DEADLINE)
     }
 
     /// Removes and returns the earliest timer, if it has expired.
     pub(super) fn pop_expired(&mut self, now: Monotonic) -> Option<Timer> {
         let first = self.next().filter(|&at| at <= now)?;
-        if let Some((at, id)) = self.next_timeout()
+        if let Some((at, id_index)) = self.next_timeout()
             && at == first
         {
             self.timeouts.pop();
-            return Some(Timer::Timeout(id, at));
+            return Some(Timer::TransactionTimeout(id_index, at));
         }
         if self.writes.front().is_some_and(|&(at, _)| at == first) {
-            return self.writes.pop_front().map(|(_, write)| Timer::Write(write));
+            return self.writes.pop_front().map(|(_, write)| Timer::WriteTimeout(write));
         }
-        let retry = self.pop_expired_retry(first).map(Timer::Retry);
+        let retry = self.pop_expired_retry(first).map(Timer::CompletionRetry);
         retry.or_else(|| {
-            self.expiry = NEVER;
-            Some(Timer::Expiry)
+            self.expiration_check = NO_DEADLINE;
+            Some(Timer::ExpirationCheck)
         })
     }
 
@@ -110,17 +112,17 @@ impl Deadlines {
     fn set_timeout(
         &mut self,
         at: Monotonic,
-        id: u32,
+        id_index: u32,
         is_replacing: bool,
         is_valid: impl Fn(u32, Monotonic) -> bool,
     ) {
         self.stale_count += usize::from(is_replacing);
         // A client that repeatedly shortens its timeout must not grow the heap without bound.
         if self.stale_count > self.timeouts.len() / 2 + 16 {
-            self.timeouts.retain(|&Reverse((at, id))| is_valid(id, at));
+            self.timeouts.retain(|&Reverse((at, id_index))| is_valid(id_index, at));
             self.stale_count = 0;
         }
-        self.timeouts.push(Reverse((at, id)));
+        self.timeouts.push(Reverse((at, id_index)));
     }
 }
 
@@ -134,7 +136,7 @@ pub(super) struct ExpirationOrder {
     width_log2: u32,
     buckets: BTreeMap<i32, Vec<u32>>,
     /// The buckets that the running pass still has to check.
-    unchecked: VecDeque<(i32, vec::IntoIter<u32>)>,
+    unchecked_buckets: VecDeque<(i32, vec::IntoIter<u32>)>,
 }
 
 impl ExpirationOrder {
@@ -142,7 +144,7 @@ impl ExpirationOrder {
     pub(super) fn new(expiration_ms: i64) -> Self {
         // Four seconds is the shortest width at which bucket indexes fit into 32 bits.
         let width_log2 = (expiration_ms / 256).max(1).ilog2().max(12);
-        Self { width_log2, buckets: BTreeMap::new(), unchecked: VecDeque::new() }
+        Self { width_log2, buckets: BTreeMap::new(), unchecked_buckets: VecDeque::new() }
     }
 
     fn bucket(&self, time: Timestamp) -> i32 {
@@ -152,27 +154,31 @@ impl ExpirationOrder {
 
     /// Puts a transactional id into the bucket of its last update. Its entries in other buckets
     /// become stale.
-    pub(super) fn put(&mut self, id: u32, metadata: &mut TransactionMetadata) {
+    pub(super) fn insert(&mut self, id_index: u32, metadata: &mut TransactionMetadata) {
         metadata.expiration_bucket = self.bucket(metadata.entry.values.updated);
-        self.buckets.entry(metadata.expiration_bucket).or_default().push(id);
+        self.buckets.entry(metadata.expiration_bucket).or_default().push(id_index);
     }
 
     /// Moves a transactional id to an earlier bucket if the clock went back between two of its
     /// updates.
-    pub(super) fn move_to_earlier_bucket(&mut self, id: u32, metadata: &mut TransactionMetadata) {
+    pub(super) fn move_to_earlier_bucket(
+        &mut self,
+        id_index: u32,
+        metadata: &mut TransactionMetadata,
+    ) {
         if self.bucket(metadata.entry.values.updated) < metadata.expiration_bucket {
-            self.put(id, metadata);
+            self.insert(id_index, metadata);
         }
     }
 
     /// Starts a pass over all buckets up to the bucket of `time`, unless a pass is running.
     fn start_expiration(&mut self, time: Timestamp) {
         let last = self.bucket(time);
-        if self.unchecked.is_empty() {
+        if self.unchecked_buckets.is_empty() {
             while let Some(first) = self.buckets.first_entry().filter(|first| *first.key() <= last)
             {
-                let (bucket, ids) = first.remove_entry();
-                self.unchecked.push_back((bucket, ids.into_iter()));
+                let (bucket, id_indexes) = first.remove_entry();
+                self.unchecked_buckets.push_back((bucket, id_indexes.into_iter()));
             }
         }
     }
@@ -180,29 +186,30 @@ impl ExpirationOrder {
     /// Returns the next transactional id of the expiration pass, with the bucket that it was in.
     fn next_to_check(&mut self) -> Option<(i32, u32)> {
         loop {
-            let (bucket, ids) = self.unchecked.front_mut()?;
-            if let Some(id) = ids.next() {
-                return Some((*bucket, id));
+            let (bucket, id_indexes) = self.unchecked_buckets.front_mut()?;
+            if let Some(id_index) = id_indexes.next() {
+                return Some((*bucket, id_index));
             }
-            self.unchecked.pop_front();
+            self.unchecked_buckets.pop_front();
         }
     }
 }
 
 impl TransactionCoordinator {
-    /// Aborts an open transaction. Its transactional id must not be pending. `request` is the
-    /// `InitProducerId` that causes the abort, or `None` if the transaction has timed out.
+    /// Aborts an open transaction. Its transactional id must have no pending state transition.
+    /// `request` is the `InitProducerId` that causes the abort, or `None` if the transaction has
+    /// timed out.
     pub(super) fn abort(
         &mut self,
-        id: u32,
+        id_index: u32,
         request: Option<RequestId>,
         env: &mut TransactionEnv<'_>,
     ) -> Result<(), TransactionError> {
-        let Some(metadata) = self.ids.get_mut(id) else { return Ok(()) };
-        let change = decide_abort(&metadata.entry, metadata.has_failed_fence, env)?;
+        let Some(metadata) = self.metadata_cache.get_mut(id_index) else { return Ok(()) };
+        let change = decide_abort(&metadata.entry, metadata.has_failed_epoch_fence, env)?;
         let values = &mut metadata.entry.values;
         info!(
-            transactional_id = &*metadata.id,
+            transactional_id = &*metadata.transactional_id,
             producer_id = values.producer_id,
             producer_epoch = values.producer_epoch,
             reason = if request.is_some() { "producer initialized again" } else { "timeout" },
@@ -213,65 +220,72 @@ impl TransactionCoordinator {
             values.producer_epoch = change.values.producer_epoch;
             values.last_producer_epoch = change.values.last_producer_epoch;
         }
-        self.write(id, change, DeferredEvent::Aborted, request, env);
+        self.write(id_index, change, DeferredEvent::Aborted, request, env);
         Ok(())
     }
 
     /// Sets the deadline at which an open transaction times out, but not before `earliest`.
     pub(super) fn schedule_timeout(
         &mut self,
-        id: u32,
+        id_index: u32,
         earliest: Monotonic,
         env: &TransactionEnv<'_>,
     ) {
-        let Some(metadata) = self.ids.get_mut(id) else { return };
+        let Some(metadata) = self.metadata_cache.get_mut(id_index) else { return };
         let Some(timeout_at) = metadata.entry.values.timeout_at() else { return };
-        let due = env.now.saturating_add(timeout_at.millis_since(env.time)).max(earliest);
+        let deadline = env.now.saturating_add(timeout_at.millis_since(env.time)).max(earliest);
         // An earlier deadline is kept. When that deadline expires, the timeout is rescheduled.
-        if due < metadata.timeout_deadline {
-            let is_replacing = core::mem::replace(&mut metadata.timeout_deadline, due) != NEVER;
-            let ids = &self.ids;
-            let is_valid =
-                |id, at| ids.get(id).is_some_and(|metadata| metadata.timeout_deadline == at);
-            self.deadlines.set_timeout(due, id, is_replacing, is_valid);
+        if deadline < metadata.timeout_deadline {
+            let is_replacing =
+                core::mem::replace(&mut metadata.timeout_deadline, deadline) != NO_DEADLINE;
+            let metadata_cache = &self.metadata_cache;
+            let is_valid = |id_index, at| {
+                metadata_cache.get(id_index).is_some_and(|metadata| metadata.timeout_deadline == at)
+            };
+            self.deadlines.set_timeout(deadline, id_index, is_replacing, is_valid);
         }
     }
 
-    /// Aborts a transaction if it has timed out. Does nothing while the transactional id is
-    /// pending: if the transaction is still open after the pending write, it gets a new deadline
-    /// then.
-    pub(super) fn abort_if_timed_out(&mut self, id: u32, env: &mut TransactionEnv<'_>) {
-        let Some(metadata) = self.ids.get_mut(id) else { return };
-        metadata.timeout_deadline = NEVER;
+    /// Aborts a transaction if it has timed out. Does nothing while the transactional id has a
+    /// pending state transition: if the transaction is still open after the pending write, it gets
+    /// a new deadline then.
+    pub(super) fn abort_if_timed_out(&mut self, id_index: u32, env: &mut TransactionEnv<'_>) {
+        let Some(metadata) = self.metadata_cache.get_mut(id_index) else { return };
+        metadata.timeout_deadline = NO_DEADLINE;
         if metadata.pending_state.is_some() {
             return;
         }
         match metadata.entry.values.timeout_at() {
-            Some(timeout_at) if timeout_at <= env.time => match self.abort(id, None, env) {
+            Some(timeout_at) if timeout_at <= env.time => match self.abort(id_index, None, env) {
                 Ok(()) => self.counters.timed_out += 1,
                 // The epoch is exhausted, and no new producer id is available yet.
                 Err(_) => {
-                    self.schedule_timeout(id, env.now.saturating_add(PRODUCER_ID_BACKOFF_MS), env);
+                    self.schedule_timeout(
+                        id_index,
+                        env.now.saturating_add(PRODUCER_ID_BACKOFF_MS),
+                        env,
+                    );
                 }
             },
-            _ => self.schedule_timeout(id, env.now, env),
+            _ => self.schedule_timeout(id_index, env.now, env),
         }
     }
 
     /// Writes tombstones for the next chunk of expired transactional ids. Returns whether the
     /// expiration pass is finished.
-    pub(super) fn expire_chunk(&mut self, env: &TransactionEnv<'_>) -> bool {
+    pub(super) fn expire_next_ids(&mut self, env: &TransactionEnv<'_>) -> bool {
         let cutoff = env.time.saturating_add(self.config.expiration_ms.saturating_neg());
         let (mut expired, mut bytes) = (Vec::new(), BATCH_HEADER_SIZE);
         self.expiration_order.start_expiration(cutoff);
         for _ in 0..MAX_EXPIRATION_CHECKS_PER_CALL {
-            let Some((bucket, id)) = self.expiration_order.next_to_check() else { break };
-            let Some(metadata) = self.ids.get_mut(id).filter(|it| it.expiration_bucket == bucket)
+            let Some((bucket, id_index)) = self.expiration_order.next_to_check() else { break };
+            let Some(metadata) =
+                self.metadata_cache.get_mut(id_index).filter(|it| it.expiration_bucket == bucket)
             else {
                 continue;
             };
             // The transactional id stays in a bucket until its tombstone is committed.
-            self.expiration_order.put(id, metadata);
+            self.expiration_order.insert(id_index, metadata);
             let values = &metadata.entry.values;
             if values.updated > cutoff
                 || metadata.pending_state.is_some()
@@ -280,17 +294,17 @@ impl TransactionCoordinator {
                 continue;
             }
             metadata.pending_state = Some(TransactionState::Dead);
-            let size = metadata.id.len() + TOMBSTONE_OVERHEAD;
+            let size = metadata.transactional_id.len() + TOMBSTONE_OVERHEAD;
             if bytes + size > self.config.batch_max_bytes && !expired.is_empty() {
                 self.write_tombstones(core::mem::take(&mut expired), env);
                 bytes = BATCH_HEADER_SIZE;
             }
             bytes += size;
-            expired.push(id);
+            expired.push(id_index);
         }
         if !expired.is_empty() {
             self.write_tombstones(expired, env);
         }
-        self.expiration_order.unchecked.is_empty()
+        self.expiration_order.unchecked_buckets.is_empty()
     }
 }

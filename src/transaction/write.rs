@@ -8,11 +8,11 @@ use super::coordinator::TransactionCoordinator;
 use super::decision::decide_completion;
 use super::effect::{TransactionAnswer, TransactionEffect, WriteId};
 use super::entry::{EntryChange, NO_EPOCH, PartitionChange};
+use super::generational_slab::Key;
 use super::record::{encode_transaction_key, encode_transaction_value};
 use super::request::{TransactionEnv, TransactionError};
-use super::slots::Key;
 use super::stats::list_bytes;
-use super::time::NEVER;
+use super::time::NO_DEADLINE;
 use crate::error_code::ErrorCode;
 use crate::request_id::RequestId;
 use crate::transaction_version::TransactionVersion;
@@ -21,7 +21,8 @@ use crate::transaction_version::TransactionVersion;
 /// Kafka's `transaction.abort.timed.out.transaction.cleanup.interval.ms`.
 const ABORT_BACKOFF_MS: i64 = 10_000;
 
-/// What happens when a change is committed.
+/// What the coordinator does when a state transition is committed: which request it responds to, or
+/// which completion it finishes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum DeferredEvent {
     InitProducerId,
@@ -44,14 +45,15 @@ pub(super) struct Write {
 #[derive(Clone, Debug)]
 enum WriteContent {
     Change(Transition),
-    /// The indexes of the transactional ids that expire.
+    /// The indexes in `metadata_cache` of the transactional ids that expire.
     Tombstones(Vec<u32>),
 }
 
 /// A pending state transition of one transactional id.
 #[derive(Clone, Debug)]
 struct Transition {
-    id: u32,
+    /// The index of the transactional id in `metadata_cache`.
+    id_index: u32,
     change: EntryChange,
     /// The level of `transaction.version`, which determines the format of the record.
     version: TransactionVersion,
@@ -68,7 +70,7 @@ impl Write {
                     PartitionChange::Add(added) => list_bytes(added),
                     PartitionChange::Keep | PartitionChange::Clear => 0,
                 },
-                WriteContent::Tombstones(ids) => ids.capacity() * size_of::<u32>(),
+                WriteContent::Tombstones(id_indexes) => id_indexes.capacity() * size_of::<u32>(),
             }
     }
 }
@@ -77,23 +79,23 @@ impl TransactionCoordinator {
     /// Starts writing a change. The transactional id is pending until the result is known.
     pub(super) fn write(
         &mut self,
-        id: u32,
+        id_index: u32,
         change: EntryChange,
         event: DeferredEvent,
         request: Option<RequestId>,
         env: &TransactionEnv<'_>,
     ) {
-        let Some(metadata) = self.ids.get_mut(id) else { return };
+        let Some(metadata) = self.metadata_cache.get_mut(id_index) else { return };
         metadata.pending_state = Some(change.values.state);
         let version = env.transaction_version;
         self.start_write(
-            WriteContent::Change(Transition { id, change, version, event, request }),
+            WriteContent::Change(Transition { id_index, change, version, event, request }),
             env,
         );
     }
 
-    pub(super) fn write_tombstones(&mut self, ids: Vec<u32>, env: &TransactionEnv<'_>) {
-        self.start_write(WriteContent::Tombstones(ids), env);
+    pub(super) fn write_tombstones(&mut self, id_indexes: Vec<u32>, env: &TransactionEnv<'_>) {
+        self.start_write(WriteContent::Tombstones(id_indexes), env);
     }
 
     fn start_write(&mut self, content: WriteContent, env: &TransactionEnv<'_>) {
@@ -121,23 +123,23 @@ impl TransactionCoordinator {
     /// value. Call it before the write's result is reported. O(bytes).
     pub fn records(&mut self, write: WriteId, mut record: impl FnMut(&[u8], Option<&[u8]>)) {
         let (key, value) = &mut self.record_buffers;
-        let put_key = |id: u32, key: &mut Vec<u8>| {
-            let metadata = self.ids.get(id)?;
+        let put_key = |id_index: u32, key: &mut Vec<u8>| {
+            let metadata = self.metadata_cache.get(id_index)?;
             key.clear();
-            encode_transaction_key(&metadata.id, key);
+            encode_transaction_key(&metadata.transactional_id, key);
             Some(&metadata.entry)
         };
         match self.writes.get(write.0).map(|write| &write.content) {
             None => {}
-            Some(WriteContent::Tombstones(ids)) => {
-                for &id in ids {
-                    if put_key(id, key).is_some() {
+            Some(WriteContent::Tombstones(id_indexes)) => {
+                for &id_index in id_indexes {
+                    if put_key(id_index, key).is_some() {
                         record(key, None);
                     }
                 }
             }
-            Some(WriteContent::Change(Transition { id, change, version, .. })) => {
-                if let Some(entry) = put_key(*id, key) {
+            Some(WriteContent::Change(Transition { id_index, change, version, .. })) => {
+                if let Some(entry) = put_key(*id_index, key) {
                     value.clear();
                     encode_transaction_value(entry, change, *version, value);
                     record(key, Some(value));
@@ -168,7 +170,9 @@ impl TransactionCoordinator {
         pending.is_appended = true;
         let records = match &pending.content {
             WriteContent::Change(_) => 1,
-            WriteContent::Tombstones(ids) => i64::try_from(ids.len()).unwrap_or(i64::MAX),
+            WriteContent::Tombstones(id_indexes) => {
+                i64::try_from(id_indexes.len()).unwrap_or(i64::MAX)
+            }
         };
         self.uncommitted_writes.push(Reverse((base_offset.saturating_add(records - 1), write.0)));
         let deadline = env.now.saturating_add(self.config.write_timeout_ms);
@@ -216,18 +220,18 @@ impl TransactionCoordinator {
             (Some(WriteContent::Change(transition)), Err(code)) => {
                 self.roll_back(&transition, code, env);
             }
-            (Some(WriteContent::Tombstones(ids)), Ok(())) => {
-                debug!(ids = ids.len(), "transactional ids expired");
-                for id in ids {
+            (Some(WriteContent::Tombstones(id_indexes)), Ok(())) => {
+                debug!(ids = id_indexes.len(), "transactional ids expired");
+                for id_index in id_indexes {
                     self.counters.expired += 1;
-                    self.remove_id(id);
+                    self.remove_metadata(id_index);
                 }
             }
             // The next expiration pass tries again.
-            (Some(WriteContent::Tombstones(ids)), Err(code)) => {
-                warn!(ids = ids.len(), %code, "tombstones of transactional ids refused");
-                for id in ids {
-                    if let Some(metadata) = self.ids.get_mut(id) {
+            (Some(WriteContent::Tombstones(id_indexes)), Err(code)) => {
+                warn!(ids = id_indexes.len(), %code, "tombstones of transactional ids refused");
+                for id_index in id_indexes {
+                    if let Some(metadata) = self.metadata_cache.get_mut(id_index) {
                         metadata.pending_state = None;
                     }
                 }
@@ -237,23 +241,24 @@ impl TransactionCoordinator {
 
     /// Applies a committed change. The response is emitted before the markers.
     fn apply_committed(&mut self, transition: Transition, env: &TransactionEnv<'_>) {
-        let Transition { id, change, event, request, .. } = transition;
-        let Some(metadata) = self.ids.get_mut(id) else { return };
-        let (values, before) = (change.values, metadata.entry.values);
-        let has_deadline = values.started == before.started && metadata.timeout_deadline != NEVER;
-        self.usage.remove(&metadata.id, &metadata.entry);
+        let Transition { id_index, change, event, request, .. } = transition;
+        let Some(metadata) = self.metadata_cache.get_mut(id_index) else { return };
+        let (values, previous) = (change.values, metadata.entry.values);
+        let has_deadline =
+            values.started == previous.started && metadata.timeout_deadline != NO_DEADLINE;
+        self.usage.remove(&metadata.transactional_id, &metadata.entry);
         metadata.entry.apply_with(change, &mut self.list_pool);
-        self.usage.add(&metadata.id, &metadata.entry);
+        self.usage.add(&metadata.transactional_id, &metadata.entry);
         metadata.pending_state = None;
-        if before.producer_epoch == NO_EPOCH {
-            self.expiration_order.put(id, metadata);
-        } else if values.updated < before.updated {
-            self.expiration_order.move_to_earlier_bucket(id, metadata);
+        if previous.producer_epoch == NO_EPOCH {
+            self.expiration_order.insert(id_index, metadata);
+        } else if values.updated < previous.updated {
+            self.expiration_order.move_to_earlier_bucket(id_index, metadata);
         }
         let response = match event {
             DeferredEvent::InitProducerId => {
                 debug!(
-                    transactional_id = &*metadata.id,
+                    transactional_id = &*metadata.transactional_id,
                     producer_id = values.producer_id,
                     producer_epoch = values.producer_epoch,
                     "producer initialized"
@@ -278,18 +283,18 @@ impl TransactionCoordinator {
             self.respond(request, response);
         }
         if values.state.is_prepared() {
-            self.start_completion(id, env);
+            self.start_completion(id_index, env);
         } else if !has_deadline {
-            self.schedule_timeout(id, env.now, env);
+            self.schedule_timeout(id_index, env.now, env);
         }
     }
 
     /// Rolls back a pending change whose write has failed.
     fn roll_back(&mut self, transition: &Transition, code: ErrorCode, env: &TransactionEnv<'_>) {
-        let &Transition { id, ref change, event, request, .. } = transition;
-        let Some(metadata) = self.ids.get_mut(id) else { return };
+        let &Transition { id_index, ref change, event, request, .. } = transition;
+        let Some(metadata) = self.metadata_cache.get_mut(id_index) else { return };
         let state = change.values.state;
-        warn!(transactional_id = &*metadata.id, %state, %code, "transaction record refused");
+        warn!(transactional_id = &*metadata.transactional_id, %state, %code, "transaction record refused");
         let error = TransactionError::from_write_error(code);
         if let DeferredEvent::Completed(completion) = event {
             return self.on_completion_write_failed(completion, error.code(), env);
@@ -298,15 +303,15 @@ impl TransactionCoordinator {
         let (is_abort, epoch) =
             (event == DeferredEvent::Aborted, metadata.entry.values.producer_epoch);
         // The epoch was bumped before the write, and the next attempt must not bump it again.
-        metadata.has_failed_fence |= is_abort && epoch == change.values.producer_epoch;
+        metadata.has_failed_epoch_fence |= is_abort && epoch == change.values.producer_epoch;
         self.fail_request(event, request, error);
         if event == DeferredEvent::InitProducerId && epoch == NO_EPOCH {
-            // Deviation: Kafka keeps a new transactional id whose first record was refused, with
+            // Deviation: Kafka keeps a new transactional id whose first record was rejected, with
             // epoch -1.
-            self.remove_id(id);
+            self.remove_metadata(id_index);
         } else {
             let backoff_ms = if is_abort { ABORT_BACKOFF_MS } else { 0 };
-            self.schedule_timeout(id, env.now.saturating_add(backoff_ms), env);
+            self.schedule_timeout(id_index, env.now.saturating_add(backoff_ms), env);
         }
     }
 
@@ -317,7 +322,10 @@ impl TransactionCoordinator {
             self.writes.get_mut(key)
         {
             let (event, request) = (transition.event, transition.request.take());
-            let transactional_id = self.ids.get(transition.id).map(|metadata| &*metadata.id);
+            let transactional_id = self
+                .metadata_cache
+                .get(transition.id_index)
+                .map(|metadata| &*metadata.transactional_id);
             warn!(transactional_id, "transaction record not committed in time");
             self.fail_request(
                 event,

@@ -22,7 +22,7 @@ pub const MAX_AMPLIFICATION: usize = 64;
 
 /// The fixed prefix of a `RequestHeader`, which is the same for all APIs and versions.
 ///
-/// The preamble is enough to respond to a request without decoding it. For example, an
+/// These fields are enough to respond to a request without decoding it. For example, an
 /// `ApiVersions` request of an unknown version gets a version 0 response with `UNSUPPORTED_VERSION`
 /// (KIP-511).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -37,7 +37,8 @@ pub struct Preamble {
 }
 
 impl Preamble {
-    /// Reads the preamble of a request. `request` starts at the header, after the length prefix.
+    /// Reads the API key, version and correlation id of a request. `request` starts at the header,
+    /// after the length prefix.
     ///
     /// # Errors
     ///
@@ -187,7 +188,9 @@ pub fn decode_response(
     version: i16,
 ) -> Result<(ResponseHeader, ResponseKind), WireError> {
     let key = ApiKey::try_from(api_key).map_err(|()| WireError::UnsupportedApi { api_key })?;
-    decode_checked(response, key, version, |body, version| ResponseKind::decode(key, body, version))
+    validate_and_decode(response, key, version, |body, version| {
+        ResponseKind::decode(key, body, version)
+    })
 }
 
 /// Like [`decode_response`], for a statically known response type.
@@ -196,14 +199,14 @@ pub(super) fn decode_response_as<R: Decodable>(
     key: ApiKey,
     version: i16,
 ) -> Result<(ResponseHeader, R), WireError> {
-    decode_checked(response, key, version, |body, version| R::decode(body, version))
+    validate_and_decode(response, key, version, |body, version| R::decode(body, version))
 }
 
 /// Validates and decodes a response. A peer that does not support the version of an `ApiVersions`
 /// request responds at version 0 (KIP-511), so an `ApiVersions` response that fails to decode is
 /// retried as version 0.
 #[allow(clippy::needless_pass_by_value, reason = "the decoded message shares the buffer")]
-fn decode_checked<T, E: Display>(
+fn validate_and_decode<T, E: Display>(
     response: Bytes,
     key: ApiKey,
     version: i16,

@@ -63,9 +63,9 @@ pub(super) fn encode_response_with<E: Display>(
 ) -> Result<(), WireError> {
     let Preamble { api_key, api_version, correlation_id } = request;
     let versions = validation::request_versions(api_key);
-    let is_unknown = versions.is_some_and(|versions| !versions.contains(&api_version));
-    let falls_back = api_key == ApiKey::ApiVersions as i16 && is_unknown;
-    let version = if falls_back { 0 } else { api_version };
+    let is_unknown_version = versions.is_some_and(|versions| !versions.contains(&api_version));
+    let uses_version_0 = api_key == ApiKey::ApiVersions as i16 && is_unknown_version;
+    let version = if uses_version_0 { 0 } else { api_version };
     let header = ResponseHeader::default().with_correlation_id(correlation_id);
     let header_version = parse_api_key(api_key)?.response_header_version(version);
     header.encode(out, header_version).map_err(malformed(api_key, version))?;

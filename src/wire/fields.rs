@@ -38,7 +38,7 @@ use uuid::Uuid;
 
 /// A field that `kafka-protocol` lacks, stored in `unknown_tagged_fields` under a private tag.
 #[derive(Debug)]
-pub(super) struct ExtraField {
+pub(super) struct PrivateTagField {
     pub(super) tag: u32,
     /// The encoded default value, which is not stored.
     pub(super) default: &'static [u8],
@@ -48,22 +48,25 @@ pub(super) struct ExtraField {
 /// dropped.
 pub(super) const FIRST_PRIVATE_TAG: u32 = 0x7fff_fff0;
 
-pub(super) const TOPIC_ID: ExtraField = ExtraField { tag: FIRST_PRIVATE_TAG, default: &[0; 16] };
-pub(super) const TRANSACTION_VERSION: ExtraField =
-    ExtraField { tag: FIRST_PRIVATE_TAG + 1, default: &[0] };
-pub(super) const CLUSTER_ID: ExtraField = ExtraField { tag: FIRST_PRIVATE_TAG + 2, default: &[0] };
-pub(super) const NODE_ID: ExtraField =
-    ExtraField { tag: FIRST_PRIVATE_TAG + 3, default: &[0xff; 4] };
-pub(super) const ERROR_MESSAGE: ExtraField =
-    ExtraField { tag: FIRST_PRIVATE_TAG + 4, default: &[0] };
-pub(super) const ACK_WHEN_COMMITTED: ExtraField =
-    ExtraField { tag: FIRST_PRIVATE_TAG + 5, default: &[1] };
-pub(super) const IS_CORDONED: ExtraField = ExtraField { tag: FIRST_PRIVATE_TAG + 6, default: &[0] };
+pub(super) const TOPIC_ID: PrivateTagField =
+    PrivateTagField { tag: FIRST_PRIVATE_TAG, default: &[0; 16] };
+pub(super) const TRANSACTION_VERSION: PrivateTagField =
+    PrivateTagField { tag: FIRST_PRIVATE_TAG + 1, default: &[0] };
+pub(super) const CLUSTER_ID: PrivateTagField =
+    PrivateTagField { tag: FIRST_PRIVATE_TAG + 2, default: &[0] };
+pub(super) const NODE_ID: PrivateTagField =
+    PrivateTagField { tag: FIRST_PRIVATE_TAG + 3, default: &[0xff; 4] };
+pub(super) const ERROR_MESSAGE: PrivateTagField =
+    PrivateTagField { tag: FIRST_PRIVATE_TAG + 4, default: &[0] };
+pub(super) const ACK_WHEN_COMMITTED: PrivateTagField =
+    PrivateTagField { tag: FIRST_PRIVATE_TAG + 5, default: &[1] };
+pub(super) const IS_CORDONED: PrivateTagField =
+    PrivateTagField { tag: FIRST_PRIVATE_TAG + 6, default: &[0] };
 
 /// The unknown tagged fields of a structure.
 type TaggedFields = BTreeMap<i32, Bytes>;
 
-impl ExtraField {
+impl PrivateTagField {
     const fn key(&self) -> i32 {
         self.tag.cast_signed()
     }

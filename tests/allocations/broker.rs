@@ -1,7 +1,7 @@
 //! The `broker` layer adds no allocation to those of the state machines.
 
 use crate::allocations;
-use crate::steady::{
+use crate::steady_state::{
     commit_on_broker_layer, commit_on_state_machines, produce_on_broker_layer,
     produce_on_state_machines,
 };
@@ -23,10 +23,10 @@ fn a_steady_produce_allocates_nothing() {
 fn the_broker_layer_adds_no_allocation_to_a_steady_commit() {
     // The `broker` layer encodes each batch. The baseline, which calls the state machine directly,
     // encodes none.
-    let (machines, layer) = (
+    let (baseline, broker_layer) = (
         measure_steady_state(commit_on_state_machines(|_| {})),
         measure_steady_state(commit_on_broker_layer()),
     );
-    assert_eq!(layer.1, machines.1);
-    assert!(layer.0 <= machines.0, "{} allocations against {}", layer.0, machines.0);
+    assert_eq!(broker_layer.1, baseline.1);
+    assert!(broker_layer.0 <= baseline.0, "{} allocations against {}", broker_layer.0, baseline.0);
 }

@@ -10,7 +10,7 @@ use kafka_coordination::metadata::ClusterImage;
 use kafka_coordination::{Monotonic, RequestId, SeededRandom, Timestamp};
 
 /// Calls a coordinator whose log commits every write immediately. Returns the last response.
-fn call(
+fn call_and_commit(
     groups: &mut GroupCoordinator,
     now: i64,
     call: impl FnOnce(&mut GroupCoordinator, &mut GroupEnv<'_>),
@@ -40,7 +40,7 @@ fn call(
 fn a_heartbeat_allocates_nothing() {
     let mut groups =
         GroupCoordinator::new(GroupConfig::default().with_initial_rebalance_delay_ms(0));
-    call(&mut groups, 0, GroupCoordinator::loaded);
+    call_and_commit(&mut groups, 0, GroupCoordinator::loaded);
     let metadata = Bytes::from_static(b"m");
     let join = JoinGroup {
         version: 9,
@@ -54,8 +54,8 @@ fn a_heartbeat_allocates_nothing() {
         protocol_type: "connect",
         protocols: &[GroupProtocol { name: "p", metadata: &metadata }],
     };
-    call(&mut groups, 0, |it, env| it.join(RequestId(1), &join, env));
-    let joined = call(&mut groups, 0, GroupCoordinator::handle_timeout);
+    call_and_commit(&mut groups, 0, |it, env| it.join(RequestId(1), &join, env));
+    let joined = call_and_commit(&mut groups, 0, GroupCoordinator::handle_timeout);
     let Some(GroupAnswer::Join(joined)) = joined else { return assert_eq!(joined, None) };
     let member_id = joined.member_id.as_deref().unwrap();
     let sync = SyncGroup {
@@ -67,11 +67,12 @@ fn a_heartbeat_allocates_nothing() {
         protocol: None,
         assignments: &[],
     };
-    call(&mut groups, 0, |it, env| it.sync(RequestId(2), &sync, env));
+    call_and_commit(&mut groups, 0, |it, env| it.sync(RequestId(2), &sync, env));
     let mut send_heartbeat = |now, instance_id| {
         let heartbeat = Heartbeat { group_id: "g", member_id, instance_id, generation: 1 };
-        let response =
-            call(&mut groups, now, |it, env| it.heartbeat(RequestId(3), &heartbeat, env));
+        let response = call_and_commit(&mut groups, now, |it, env| {
+            it.heartbeat(RequestId(3), &heartbeat, env);
+        });
         assert!(matches!(response, Some(GroupAnswer::Heartbeat(Ok(())))));
     };
     send_heartbeat(1, None);

@@ -42,7 +42,7 @@ fn a_heartbeat_that_changes_nothing_allocates_nothing() {
         epoch
     };
     call(0, &GroupCoordinator::loaded);
-    let full = ConsumerHeartbeat {
+    let full_heartbeat = ConsumerHeartbeat {
         group_id: "billing",
         member_id: "m",
         member_epoch: 0,
@@ -57,20 +57,21 @@ fn a_heartbeat_that_changes_nothing_allocates_nothing() {
         client_host: "/10.0.0.1",
         version: 1,
     };
-    let epoch = call(0, &|it, env| it.consumer_heartbeat(RequestId(1), &full, env));
+    let epoch = call(0, &|it, env| it.consumer_heartbeat(RequestId(1), &full_heartbeat, env));
     let partitions: &[i32] = &[0];
     let owned = [(orders, partitions)];
-    let full = ConsumerHeartbeat { member_epoch: epoch.unwrap(), owned: Some(&owned), ..full };
-    let minimal = ConsumerHeartbeat {
+    let full_heartbeat =
+        ConsumerHeartbeat { member_epoch: epoch.unwrap(), owned: Some(&owned), ..full_heartbeat };
+    let minimal_heartbeat = ConsumerHeartbeat {
         rebalance_timeout_ms: -1,
         rack_id: None,
         topics: None,
         expression: None,
         assignor: None,
         owned: None,
-        ..full
+        ..full_heartbeat
     };
-    for heartbeat in [minimal, full] {
+    for heartbeat in [minimal_heartbeat, full_heartbeat] {
         let mut send_heartbeat = |now| {
             let response =
                 call(now, &|it, env| it.consumer_heartbeat(RequestId(2), &heartbeat, env));

@@ -7,25 +7,25 @@ use kafka_coordination::group::{
 use kafka_coordination::metadata::{ClusterImage, ImageDelta, TopicView};
 use kafka_coordination::{Monotonic, TopicId};
 
-const TOPICS: u32 = 100;
-const BROKERS: i32 = 30;
+const TOPIC_COUNT: u32 = 100;
+const BROKER_COUNT: i32 = 30;
 
-fn name(topic: u32) -> String {
+fn topic_name(topic: u32) -> String {
     format!("topic {topic:03}")
 }
 
 /// Topics of 20 partitions on brokers in three racks. The first topic has 5,000 partitions, so that
 /// it is hashed in chunks.
-fn cluster() -> ClusterImage {
+fn cluster_image() -> ClusterImage {
     let mut delta = ImageDelta::new(1);
-    for (broker, rack) in (0..BROKERS).zip(["a", "b", "c"].into_iter().cycle()) {
+    for (broker, rack) in (0..BROKER_COUNT).zip(["a", "b", "c"].into_iter().cycle()) {
         delta.register_broker(broker, Some(rack));
     }
-    for topic in 0..TOPICS {
+    for topic in 0..TOPIC_COUNT {
         let id = TopicId::from_u128(u128::from(topic) + 1);
-        delta.create_topic(id, name(topic));
+        delta.create_topic(id, topic_name(topic));
         for partition in 0..if topic == 0 { 5_000 } else { 20 } {
-            let replicas = [0, 1, 2].map(|at| (partition + at) % BROKERS);
+            let replicas = [0, 1, 2].map(|index| (partition + index) % BROKER_COUNT);
             delta.add_partition(id, partition, &replicas);
         }
     }
@@ -36,8 +36,8 @@ fn cluster() -> ClusterImage {
 
 #[test]
 fn a_metadata_refresh_allocates_nothing() {
-    let image = cluster();
-    let names: Vec<String> = (0..TOPICS).map(name).collect();
+    let image = cluster_image();
+    let names: Vec<String> = (0..TOPIC_COUNT).map(topic_name).collect();
     let mut subscriptions = Subscriptions::new(1);
     let mut group = GroupMetadata::new(1, MetadataHash::NONE);
     let mut rounds = |rounds: core::ops::Range<i64>| {
@@ -63,10 +63,10 @@ fn a_metadata_refresh_allocates_nothing() {
 
 #[test]
 fn a_hasher_allocates_nothing_once_its_buffers_are_sized() {
-    let image = cluster();
+    let image = cluster_image();
     let topics: Vec<TopicView<'_>> = image.topics().collect();
     let mut hasher = TopicHasher::new();
-    let mut round = || {
+    let mut hash_all_topics = || {
         for &topic in &topics {
             hasher.topic_hash(&image, topic);
         }
@@ -75,8 +75,8 @@ fn a_hasher_allocates_nothing_once_its_buffers_are_sized() {
             hasher.topic_hash(topic);
         }
     };
-    round();
-    assert_eq!(allocations(round), 0);
+    hash_all_topics();
+    assert_eq!(allocations(hash_all_topics), 0);
 }
 
 /// Measures the memory per subscribed topic. Each group subscribes to ten topics, and each topic
@@ -89,8 +89,9 @@ fn a_subscription_takes_no_more_than_40_bytes() {
         let memory = allocation_counter::measure(|| {
             let mut subscriptions = Subscriptions::new(1);
             for (group, id) in ids.iter().enumerate() {
-                let of_group = (0..10).map(|at| &names[(group + at * 97) % names.len()]);
-                subscriptions.subscribe(id, of_group);
+                let subscribed_topics =
+                    (0..10).map(|index| &names[(group + index * 97) % names.len()]);
+                subscriptions.subscribe(id, subscribed_topics);
             }
             core::mem::forget(subscriptions);
         });
@@ -101,12 +102,12 @@ fn a_subscription_takes_no_more_than_40_bytes() {
 
 #[test]
 fn a_metadata_update_refreshes_only_subscribed_groups_and_allocates_nothing() {
-    let image = cluster();
+    let image = cluster_image();
     assert_eq!(image.topic_count(), 100);
     for groups in [10, 10_000] {
         let mut subscriptions = Subscriptions::new(1);
         for group in 0..groups {
-            subscriptions.subscribe(&format!("group {group}"), [name(group % TOPICS)]);
+            subscriptions.subscribe(&format!("group {group}"), [topic_name(group % TOPIC_COUNT)]);
         }
         subscriptions.on_metadata_update(["topic 001"], &[], &image).count();
         let mut refreshed = 0;

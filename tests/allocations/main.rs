@@ -13,7 +13,7 @@ mod group;
     dead_code,
     clippy::expect_used,
     clippy::std_instead_of_core,
-    reason = "it is a part of another program of tests"
+    reason = "shared with another test program"
 )]
 mod host;
 mod kraft;
@@ -22,9 +22,9 @@ mod producer;
 #[path = "../support/random.rs"]
 mod random;
 mod replica;
-#[path = "../support/steady.rs"]
+#[path = "../support/steady_state.rs"]
 #[allow(clippy::indexing_slicing, reason = "a test program, which fails by panicking")]
-mod steady;
+mod steady_state;
 mod streams_group;
 #[path = "../support/streams_group.rs"]
 #[allow(dead_code, clippy::expect_used, reason = "each test program uses a part of it")]
@@ -32,7 +32,7 @@ mod streams_host;
 mod topology;
 mod transaction;
 
-/// Returns the number of allocations that `work` makes.
-fn allocations(work: impl FnOnce()) -> u64 {
-    allocation_counter::measure(work).count_total
+/// Returns the number of allocations that `operation` makes.
+fn allocations(operation: impl FnOnce()) -> u64 {
+    allocation_counter::measure(operation).count_total
 }

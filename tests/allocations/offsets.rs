@@ -7,7 +7,7 @@ use kafka_coordination::group::offsets::{
 use kafka_coordination::{ErrorCode, Monotonic, RequestId, Timestamp, TopicId};
 
 const NOW: Monotonic = Monotonic::from_millis(0);
-const TIME: Timestamp = Timestamp::from_millis(1_000);
+const WALL_CLOCK_TIME: Timestamp = Timestamp::from_millis(1_000);
 
 /// Commits the offsets of 20 partitions. The append to the log ends with `result`.
 fn commit(offsets: &mut Offsets, version: i16, metadata: &str, result: Result<i64, ErrorCode>) {
@@ -26,7 +26,7 @@ fn commit(offsets: &mut Offsets, version: i16, metadata: &str, result: Result<i6
     let caller = Caller { version, member_id: "", instance_id: None, epoch };
     let (group_id, retention_ms) = ("billing", None);
     let commit = CommitOffsets { group_id, caller, retention_ms, offsets: &partitions };
-    offsets.commit(RequestId(1), &commit, None, NOW, TIME);
+    offsets.commit(RequestId(1), &commit, None, NOW, WALL_CLOCK_TIME);
     while let Some(effect) = offsets.poll_effect() {
         if let OffsetsEffect::Append(write) = effect {
             offsets.appended(write.id(), result);
@@ -35,7 +35,7 @@ fn commit(offsets: &mut Offsets, version: i16, metadata: &str, result: Result<i6
     }
 }
 
-fn warmed_up() -> Offsets {
+fn warmed_up_offsets() -> Offsets {
     let mut offsets = Offsets::new(OffsetsConfig::default());
     offsets.loaded();
     for _ in 0..10 {
@@ -48,20 +48,20 @@ fn warmed_up() -> Offsets {
 
 #[test]
 fn a_commit_allocates_only_its_records() {
-    let mut offsets = warmed_up();
+    let mut offsets = warmed_up_offsets();
     let count = allocations(|| (0..100).for_each(|_| commit(&mut offsets, 9, "", Ok(0))));
     assert_eq!(count, 100);
 }
 
 #[test]
 fn calls_that_write_nothing_allocate_nothing() {
-    let mut offsets = warmed_up();
+    let mut offsets = warmed_up_offsets();
     let count = allocations(|| {
         for _ in 0..100 {
             // This commit is rejected.
             commit(&mut offsets, 8, "", Ok(0));
-            assert_eq!(offsets.due_groups(TIME).count(), 0);
-            offsets.delete_topics(&[("refunds", TopicId::from_u128(2))], NOW, TIME);
+            assert_eq!(offsets.due_groups(WALL_CLOCK_TIME).count(), 0);
+            offsets.delete_topics(&[("refunds", TopicId::from_u128(2))], NOW, WALL_CLOCK_TIME);
         }
     });
     assert_eq!(count, 0);
@@ -69,7 +69,7 @@ fn calls_that_write_nothing_allocate_nothing() {
 
 #[test]
 fn failed_writes_leak_no_memory() {
-    let mut offsets = warmed_up();
+    let mut offsets = warmed_up_offsets();
     let memory = allocation_counter::measure(|| {
         for _ in 0..1_000 {
             commit(&mut offsets, 9, "here", Err(ErrorCode::NotEnoughReplicas));
@@ -99,7 +99,7 @@ fn an_offset_takes_at_most_48_bytes() {
             let group_id = &format!("group-{group:06}");
             let commit =
                 CommitOffsets { group_id, caller, retention_ms: None, offsets: &partitions };
-            offsets.commit(RequestId(1), &commit, None, NOW, TIME);
+            offsets.commit(RequestId(1), &commit, None, NOW, WALL_CLOCK_TIME);
             while let Some(effect) = offsets.poll_effect() {
                 if let OffsetsEffect::Append(write) = effect {
                     offsets.appended(write.id(), Ok(0));

@@ -8,19 +8,19 @@ use kafka_coordination::producer::{
 };
 
 const NOW: Timestamp = Timestamp::from_millis(1_000);
-const SIZES: [i64; 3] = [1, 1_000, 100_000];
+const PRODUCER_COUNTS: [i64; 3] = [1, 1_000, 100_000];
 
 /// Returns a state in which each producer has written one batch, at sequence 0.
 fn with_producers(producers: i64) -> ProducerStates {
     let config = ProducerConfig::default().with_verification(Verify::Off);
     let mut states = ProducerStates::new(config);
     for producer in 0..producers {
-        write(&mut states, &[data(producer, 0, producer, false)]);
+        append_batches(&mut states, &[data_batch(producer, 0, producer, false)]);
     }
     states
 }
 
-fn data(
+fn data_batch(
     producer_id: i64,
     base_sequence: i32,
     offset: i64,
@@ -39,12 +39,12 @@ fn data(
 fn commit_marker(producer_id: i64, offset: i64) -> ProducerBatch {
     let marker = EndMarker { kind: MarkerKind::Commit, coordinator_epoch: 0, timestamp: NOW };
     let content = Content::Marker(marker);
-    ProducerBatch { content, ..data(producer_id, 0, offset, true) }
+    ProducerBatch { content, ..data_batch(producer_id, 0, offset, true) }
 }
 
 /// Appends batches in one append. A single data batch comes from a client, a single marker from the
 /// coordinator, and several batches from replication.
-fn write(states: &mut ProducerStates, batches: &[ProducerBatch]) {
+fn append_batches(states: &mut ProducerStates, batches: &[ProducerBatch]) {
     let origin = match batches {
         [batch] if !batch.is_marker() => Origin::Client,
         [_] => Origin::Coordinator,
@@ -62,15 +62,15 @@ fn write(states: &mut ProducerStates, batches: &[ProducerBatch]) {
 
 #[test]
 fn batches_in_sequence_and_duplicates_allocate_nothing() {
-    for producers in SIZES {
+    for producers in PRODUCER_COUNTS {
         let mut states = with_producers(producers);
         let count = allocations(|| {
             for sequence in 1..20 {
                 for producer in (0..producers).step_by(997) {
-                    let batch = data(producer, sequence, states.map_end_offset(), false);
-                    write(&mut states, &[batch]);
+                    let batch = data_batch(producer, sequence, states.map_end_offset(), false);
+                    append_batches(&mut states, &[batch]);
                     let mut append = states.begin(Origin::Client);
-                    let retry = states.push(&mut append, &batch_at_end(&batch, &states));
+                    let retry = states.push(&mut append, &batch_at_log_end(&batch, &states));
                     assert!(matches!(retry, Ok(ProducerVerdict::Duplicate(_))));
                 }
             }
@@ -79,7 +79,7 @@ fn batches_in_sequence_and_duplicates_allocate_nothing() {
     }
 }
 
-fn batch_at_end(batch: &ProducerBatch, states: &ProducerStates) -> ProducerBatch {
+fn batch_at_log_end(batch: &ProducerBatch, states: &ProducerStates) -> ProducerBatch {
     let offset = states.map_end_offset();
     ProducerBatch { base_offset: offset, last_offset: offset, ..*batch }
 }
@@ -91,11 +91,11 @@ fn transactions_allocate_nothing_after_warm_up() {
         for round in rounds {
             for producer in 0..10 {
                 let offset = states.map_end_offset();
-                write(&mut states, &[data(producer, round, offset, true)]);
+                append_batches(&mut states, &[data_batch(producer, round, offset, true)]);
             }
             for producer in 0..10 {
                 let offset = states.map_end_offset();
-                write(&mut states, &[commit_marker(producer, offset)]);
+                append_batches(&mut states, &[commit_marker(producer, offset)]);
             }
             states.on_high_watermark(states.map_end_offset() - 3);
         }
@@ -109,16 +109,16 @@ fn appends_of_many_batches_allocate_nothing_after_warm_up() {
     let mut states = with_producers(10);
     let mut rounds = |rounds: core::ops::Range<i32>| {
         for round in rounds {
-            let first = states.map_end_offset();
-            let mut batches = [data(0, 0, 0, false); 40];
-            for (at, (offset, batch)) in (first..).zip(&mut batches).enumerate() {
-                let producer = i64::try_from(at % 10).unwrap();
-                *batch = match at {
+            let first_offset = states.map_end_offset();
+            let mut batches = [data_batch(0, 0, 0, false); 40];
+            for (index, (offset, batch)) in (first_offset..).zip(&mut batches).enumerate() {
+                let producer = i64::try_from(index % 10).unwrap();
+                *batch = match index {
                     30.. => commit_marker(producer, offset),
-                    _ => data(producer, round, offset, true),
+                    _ => data_batch(producer, round, offset, true),
                 };
             }
-            write(&mut states, &batches);
+            append_batches(&mut states, &batches);
             states.on_high_watermark(states.map_end_offset());
         }
     };
@@ -128,7 +128,7 @@ fn appends_of_many_batches_allocate_nothing_after_warm_up() {
 
 #[test]
 fn an_expiry_that_removes_no_producer_allocates_nothing() {
-    for producers in SIZES {
+    for producers in PRODUCER_COUNTS {
         let mut states = with_producers(producers);
         let count = allocations(|| assert_eq!(states.expire(NOW), 0));
         assert_eq!(count, 0, "{producers} producers");
@@ -144,7 +144,7 @@ fn a_producer_takes_no_more_than_200_bytes() {
             core::mem::forget(states);
         });
         let bytes = memory.bytes_current / producers;
-        assert!(bytes <= 200, "{bytes} bytes a producer of {producers}");
+        assert!(bytes <= 200, "{bytes} bytes per producer with {producers} producers");
         let entries = (0..producers).map(|producer_id| SnapshotEntry {
             producer_id,
             producer_epoch: 0,
@@ -161,7 +161,7 @@ fn a_producer_takes_no_more_than_200_bytes() {
             core::mem::forget(states);
         });
         let bytes = memory.bytes_current / producers;
-        assert!(bytes <= 200, "{bytes} bytes a loaded producer of {producers}");
+        assert!(bytes <= 200, "{bytes} bytes per loaded producer with {producers} producers");
     }
 }
 
@@ -172,15 +172,18 @@ fn a_new_producer_at_the_limit_does_not_scan_the_others() {
     let max = 10_000;
     let config = ProducerConfig::default().with_verification(Verify::Off);
     let mut states = ProducerStates::new(config.with_producers_max(max).unwrap());
-    let others = i64::from(max) - 1;
-    for producer in 0..others {
-        write(&mut states, &[data(producer, 0, producer, true)]);
+    let open_transactions = i64::from(max) - 1;
+    for producer in 0..open_transactions {
+        append_batches(&mut states, &[data_batch(producer, 0, producer, true)]);
     }
-    write(&mut states, &[data(others, 0, others, false)]);
-    write(&mut states, &[data(others + 1, 0, others + 1, false)]);
+    append_batches(&mut states, &[data_batch(open_transactions, 0, open_transactions, false)]);
+    append_batches(
+        &mut states,
+        &[data_batch(open_transactions + 1, 0, open_transactions + 1, false)],
+    );
     let count = allocations(|| {
-        for producer in others + 2..others + 1_002 {
-            write(&mut states, &[data(producer, 0, producer, false)]);
+        for producer in open_transactions + 2..open_transactions + 1_002 {
+            append_batches(&mut states, &[data_batch(producer, 0, producer, false)]);
         }
     });
     assert_eq!(states.producer_count(), max as usize);

@@ -36,18 +36,21 @@ fn send_delayed_fetch(host: &mut Host, id: i32, max_wait_ms: i32) {
 
 #[test]
 fn expiring_a_delayed_fetch_allocates_the_same_however_many_are_delayed() {
-    const EXPIRED: u64 = 50;
-    for waiting in [100, 10_000] {
+    const EXPIRED_FETCHES: u64 = 50;
+    for delayed_fetches in [100, 10_000] {
         let mut host = Host::single_voter_leader();
-        for id in 0..waiting {
+        for id in 0..delayed_fetches {
             send_delayed_fetch(&mut host, 10 + id, 1_000 + id);
         }
         host.effects = Vec::with_capacity(100);
         host.advance(999);
         assert!(host.effects.is_empty(), "{:?}", host.effects);
-        let memory = measure(|| (0..EXPIRED).for_each(|_| host.advance(1)));
+        let memory = measure(|| (0..EXPIRED_FETCHES).for_each(|_| host.advance(1)));
         assert_eq!(host.replies().len(), 50);
-        assert!(memory.bytes_total < EXPIRED * BYTES_PER_RESPONSE, "{waiting} waiting: {memory:?}");
+        assert!(
+            memory.bytes_total < EXPIRED_FETCHES * BYTES_PER_RESPONSE,
+            "{delayed_fetches} delayed: {memory:?}"
+        );
     }
 }
 

@@ -1,4 +1,4 @@
-//! Steady-state heartbeats of a streams group, and its memory.
+//! Steady-state heartbeats of a streams group, and its memory. Each member is a stream thread.
 
 use crate::allocations;
 use crate::streams_host::{Host, Thread, config_without_delays, join, minimal_heartbeat, topology};
@@ -12,13 +12,15 @@ fn a_heartbeat_that_changes_nothing_allocates_nothing() {
         let (mut host, threads) = Host::stable(members);
         for thread in &threads {
             assert_eq!((thread.tasks.active.len(), thread.tasks.standby.len()), (4, 4));
-            thread.report(|report| {
+            thread.report(|full_heartbeat| {
                 // The third request asks for the endpoints, which are built only once.
-                let without_endpoints = StreamsHeartbeat { endpoint_epoch: -1, ..*report };
+                let without_endpoints = StreamsHeartbeat { endpoint_epoch: -1, ..*full_heartbeat };
                 host.heartbeat(&without_endpoints).unwrap();
-                for request in
-                    [minimal_heartbeat(&thread.id, thread.epoch), *report, without_endpoints]
-                {
+                for request in [
+                    minimal_heartbeat(&thread.id, thread.epoch),
+                    *full_heartbeat,
+                    without_endpoints,
+                ] {
                     host.now += 1;
                     let count = allocations(|| {
                         let response = host.heartbeat(&request).unwrap();
@@ -41,8 +43,8 @@ fn a_heartbeat_that_changes_nothing_does_no_work_that_grows_with_its_group() {
         host.image = ClusterImage::new();
         let before = (host.groups.stats(), host.log.len());
         for thread in &threads {
-            thread.report(|report| {
-                for request in [minimal_heartbeat(&thread.id, thread.epoch), *report] {
+            thread.report(|full_heartbeat| {
+                for request in [minimal_heartbeat(&thread.id, thread.epoch), *full_heartbeat] {
                     let response = host.heartbeat(&request).unwrap();
                     assert_eq!((response.member_epoch, response.tasks), (thread.epoch, None));
                     assert_eq!(response.status, []);
@@ -55,7 +57,7 @@ fn a_heartbeat_that_changes_nothing_does_no_work_that_grows_with_its_group() {
 
 /// Compares the memory estimate with the heap that dropping the coordinator frees, both for the
 /// live coordinator and for one that is reloaded from the log.
-fn assert_estimate(what: &str, host: Host) {
+fn assert_memory_estimate(case: &str, host: Host) {
     /// The allocator's overhead per allocation, in bytes.
     const ALLOCATOR_OVERHEAD: u64 = 16;
     let mut reloaded = host.clone();
@@ -65,7 +67,7 @@ fn assert_estimate(what: &str, host: Host) {
         let freed = allocation_counter::measure(|| drop(groups));
         let heap = freed.bytes_current.unsigned_abs()
             + ALLOCATOR_OVERHEAD * freed.count_current.unsigned_abs();
-        assert!((heap..5 * heap).contains(&estimate), "{what}: {estimate} bytes for {heap}");
+        assert!((heap..5 * heap).contains(&estimate), "{case}: {estimate} bytes for {heap}");
     }
 }
 
@@ -73,7 +75,7 @@ fn assert_estimate(what: &str, host: Host) {
 fn streams_groups_take_no_more_than_the_estimate() {
     let config = GroupConfig::default()
         .with_streams_groups(config_without_delays().with_standby_replicas(1, 2));
-    for (what, members, subtopologies, partitions) in
+    for (case, members, subtopologies, partitions) in
         [("members", 40, 4, 10), ("subtopologies", 3, 200, 2), ("tasks", 2, 1, 2_000)]
     {
         let topology = topology(subtopologies);
@@ -92,7 +94,7 @@ fn streams_groups_take_no_more_than_the_estimate() {
         });
         let mut threads: Vec<_> = threads.collect();
         host.stabilize(&mut threads);
-        assert_estimate(what, host);
+        assert_memory_estimate(case, host);
     }
 
     let topology = topology(1);
@@ -104,5 +106,5 @@ fn streams_groups_take_no_more_than_the_estimate() {
                 .unwrap();
         }
     }
-    assert_estimate("groups", host);
+    assert_memory_estimate("groups", host);
 }

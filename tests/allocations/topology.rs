@@ -1,4 +1,5 @@
-//! The `TopologyManager`, mostly for groups without a plugin operation in progress.
+//! Allocations of the `TopologyManager`, mostly for streams groups without a call to the topology
+//! description plugin in progress. A `Belief` holds a group's stored topology epochs.
 
 use crate::allocations;
 use core::num::NonZeroU32;
@@ -8,7 +9,7 @@ use kafka_coordination::topology::{
 };
 use kafka_coordination::{ErrorCode, Monotonic, Random};
 
-const EPOCH: i32 = 5;
+const TOPOLOGY_EPOCH: i32 = 5;
 
 struct ZeroRandom;
 
@@ -19,11 +20,11 @@ impl Random for ZeroRandom {
 }
 
 /// Every group exists, with these stored topology epochs and no members.
-struct UniformGroups(Belief);
+struct IdenticalGroups(Belief);
 
-impl Groups for UniformGroups {
+impl Groups for IdenticalGroups {
     fn latest(&self, _: &str) -> Option<StreamsGroup> {
-        let current = TopologyEpoch::new(EPOCH);
+        let current = TopologyEpoch::new(TOPOLOGY_EPOCH);
         Some(StreamsGroup { current, belief: self.0, life: Life::Empty })
     }
 
@@ -40,14 +41,14 @@ impl Groups for UniformGroups {
     }
 }
 
-fn at(ms: i64) -> Monotonic {
+fn at_ms(ms: i64) -> Monotonic {
     Monotonic::from_millis(ms)
 }
 
 fn manager() -> TopologyManager {
     let config = TopologyConfig::default().with_plugin(Plugin::Present(Fencing::Tokens));
     let mut manager = TopologyManager::new(config);
-    assert_eq!(manager.loaded(0, at(0)), Ok(()));
+    assert_eq!(manager.loaded(0, at_ms(0)), Ok(()));
     manager
 }
 
@@ -58,44 +59,49 @@ const fn heartbeat(group_id: &str, stored_epochs: Belief) -> Heartbeat<'_> {
         member_epoch: 7,
         error: ErrorCode::None,
         statuses: &[],
-        current: TopologyEpoch::new(EPOCH),
+        current: TopologyEpoch::new(TOPOLOGY_EPOCH),
         belief: stored_epochs,
     }
 }
 
-fn ids(groups: usize) -> Vec<String> {
+fn group_ids(groups: usize) -> Vec<String> {
     (0..groups).map(|id| format!("application-{id:09}")).collect()
 }
 
 #[test]
 fn heartbeats_allocate_only_the_first_backoff_window_of_a_group() {
-    let (mut manager, ids, uniform_groups) = (manager(), ids(1_000), UniformGroups(Belief::NEW));
+    let (mut manager, group_ids, identical_groups) =
+        (manager(), group_ids(1_000), IdenticalGroups(Belief::NEW));
     let mut send_heartbeat = |stored_epochs, ms| {
         allocations(|| {
-            for id in &ids {
+            for id in &group_ids {
                 manager.heartbeat(
                     &heartbeat(id, stored_epochs),
-                    &uniform_groups,
+                    &identical_groups,
                     &mut ZeroRandom,
-                    at(ms),
+                    at_ms(ms),
                 );
             }
         })
     };
-    let stored = Belief::from_record(EPOCH, -1).unwrap();
-    assert_eq!(send_heartbeat(stored, 0), 0, "the descriptions are stored");
+    let description_stored = Belief::from_record(TOPOLOGY_EPOCH, -1).unwrap();
+    assert_eq!(send_heartbeat(description_stored, 0), 0, "the descriptions are stored");
     assert!(send_heartbeat(Belief::NEW, 0) > 0);
     assert_eq!(send_heartbeat(Belief::NEW, 1), 0, "within the backoff windows");
-    assert_eq!(send_heartbeat(Belief::NEW, 100_000), 0, "requested again");
+    assert_eq!(send_heartbeat(Belief::NEW, 100_000), 0, "the descriptions are requested again");
 }
 
 #[test]
 fn groups_with_a_stored_description_take_no_memory() {
-    let (mut manager, ids) = (manager(), ids(1_000));
-    let stored = Belief::from_record(EPOCH, -1).unwrap();
-    let group = |life| StreamsGroup { current: TopologyEpoch::new(EPOCH), belief: stored, life };
+    let (mut manager, group_ids) = (manager(), group_ids(1_000));
+    let description_stored = Belief::from_record(TOPOLOGY_EPOCH, -1).unwrap();
+    let group = |life| StreamsGroup {
+        current: TopologyEpoch::new(TOPOLOGY_EPOCH),
+        belief: description_stored,
+        life,
+    };
     let count = allocations(|| {
-        for id in &ids {
+        for id in &group_ids {
             manager.observe(id, Some(&group(Life::Live)));
         }
     });
@@ -106,61 +112,76 @@ fn groups_with_a_stored_description_take_no_memory() {
 fn a_backoff_window_takes_no_more_than_100_bytes() {
     // With 114,689 groups the hash table has just doubled, which is its worst case.
     for groups in [10_000, 100_000, 114_689] {
-        let ids = ids(groups);
+        let group_ids = group_ids(groups);
         let memory = allocation_counter::measure(|| {
             let mut manager = manager();
-            for id in &ids {
-                let requested = heartbeat(id, Belief::NEW);
-                manager.heartbeat(&requested, &UniformGroups(Belief::NEW), &mut ZeroRandom, at(0));
+            for id in &group_ids {
+                let request = heartbeat(id, Belief::NEW);
+                manager.heartbeat(
+                    &request,
+                    &IdenticalGroups(Belief::NEW),
+                    &mut ZeroRandom,
+                    at_ms(0),
+                );
             }
             core::mem::forget(manager);
         });
         let bytes = memory.bytes_current / i64::try_from(groups).unwrap();
-        assert!(bytes <= 100, "{bytes} bytes a window of {groups}");
+        assert!(bytes <= 100, "{bytes} bytes per backoff window with {groups} groups");
     }
 }
 
 #[test]
 fn a_cleanup_visits_only_eligible_groups() {
     let mut manager = manager();
-    let stored = Belief::from_record(EPOCH, -1).unwrap();
+    let description_stored = Belief::from_record(TOPOLOGY_EPOCH, -1).unwrap();
     let group = |life, stored_epochs| StreamsGroup {
-        current: TopologyEpoch::new(EPOCH),
+        current: TopologyEpoch::new(TOPOLOGY_EPOCH),
         belief: stored_epochs,
         life,
     };
-    for id in ids(10_000) {
-        manager.observe(&id, Some(&group(Life::Live, stored)));
+    for id in group_ids(10_000) {
+        manager.observe(&id, Some(&group(Life::Live, description_stored)));
         manager.observe(&id, Some(&group(Life::Empty, Belief::NEW)));
     }
-    manager.observe("left", Some(&group(Life::Empty, stored)));
+    manager.observe("left", Some(&group(Life::Empty, description_stored)));
     assert_eq!(manager.uncleaned_count(), 1);
     assert_eq!(
-        manager.start_cleanup(&UniformGroups(stored), at(0)),
+        manager.start_cleanup(&IdenticalGroups(description_stored), at_ms(0)),
         Cleanup::Idle,
-        "it has offsets"
+        "the group has offsets"
     );
 }
 
 #[test]
 fn a_completed_deletion_leaks_no_memory() {
-    let (mut manager, uniform_groups) =
-        (manager(), UniformGroups(Belief::from_record(-2, -1).unwrap()));
+    let (mut manager, identical_groups) =
+        (manager(), IdenticalGroups(Belief::from_record(-2, -1).unwrap()));
     let mut delete = |round: usize| {
-        manager.delete_groups((0..100).map(|id| format!("{round}-{id}")), &uniform_groups, at(0));
+        manager.delete_groups(
+            (0..100).map(|id| format!("{round}-{id}")),
+            &identical_groups,
+            at_ms(0),
+        );
         while let Some(effect) = manager.poll_effect() {
             match effect {
                 TopologyEffect::AwaitCommit { operation }
                 | TopologyEffect::Write { operation, .. } => {
-                    manager.written(operation, Ok(()), &uniform_groups, &mut ZeroRandom, at(0));
+                    manager.written(
+                        operation,
+                        Ok(()),
+                        &identical_groups,
+                        &mut ZeroRandom,
+                        at_ms(0),
+                    );
                 }
                 TopologyEffect::Delete(call) => {
                     manager.delete_ended(
                         &call,
                         Ending::Done,
-                        &uniform_groups,
+                        &identical_groups,
                         &mut ZeroRandom,
-                        at(0),
+                        at_ms(0),
                     );
                 }
                 other => assert!(matches!(other, TopologyEffect::DeleteGroups { .. }), "{other:?}"),

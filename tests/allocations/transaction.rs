@@ -1,4 +1,5 @@
-//! Transactions of known transactional ids on known topics.
+//! Allocations of the transaction coordinator, for transactional ids and topics that it already
+//! knows.
 
 use crate::allocations;
 use kafka_coordination::transaction::{
@@ -40,8 +41,8 @@ fn call_at(
             }
             TransactionEffect::Mark { mark, partition, .. } => {
                 let outcome = MarkOutcome::Answered(ErrorCode::None);
-                let marked = (partition.topic.as_str(), partition.partition, outcome);
-                coordinator.marked(mark, [marked], env);
+                let marker_result = (partition.topic.as_str(), partition.partition, outcome);
+                coordinator.marked(mark, [marker_result], env);
             }
             TransactionEffect::Answer { answer: response, .. } => match response {
                 TransactionAnswer::InitProducerId(result) => producer = result.ok(),
@@ -53,7 +54,7 @@ fn call_at(
     producer
 }
 
-fn transaction(
+fn run_transaction(
     coordinator: &mut TransactionCoordinator,
     transactional_id: &str,
     producer: ProducerKey,
@@ -102,11 +103,11 @@ fn a_transaction_allocates_nothing() {
     let mut round = |coordinator: &mut TransactionCoordinator| {
         seconds += 1;
         let now = Monotonic::from_millis(seconds * 1_000);
-        while coordinator.next_deadline().is_some_and(|due| due <= now) {
+        while coordinator.next_deadline().is_some_and(|deadline| deadline <= now) {
             call_at(coordinator, now, TransactionCoordinator::handle_timeout);
         }
         for (id, producer) in ids.iter().zip(&mut producers) {
-            *producer = transaction(coordinator, id, *producer, &topic, now);
+            *producer = run_transaction(coordinator, id, *producer, &topic, now);
         }
     };
     round(&mut coordinator);
@@ -142,10 +143,10 @@ fn shortening_the_transaction_timeout_leaks_no_memory() {
     let now = Monotonic::from_millis(5);
     call(&mut coordinator, TransactionCoordinator::loaded);
     let memory = allocation_counter::measure(|| {
-        for shorter in 0..5_000 {
+        for reduction_ms in 0..5_000 {
             let producer =
-                init_producer_with_timeout(&mut coordinator, "payments-0", 900_000 - shorter);
-            transaction(&mut coordinator, "payments-0", producer, &topic, now);
+                init_producer_with_timeout(&mut coordinator, "payments-0", 900_000 - reduction_ms);
+            run_transaction(&mut coordinator, "payments-0", producer, &topic, now);
         }
     });
     assert!(memory.bytes_current < 8_000, "{memory:?}");
@@ -158,17 +159,17 @@ fn bytes_per_id(count: i64) -> [u64; 2] {
     let topic = TopicName::from("orders");
     let ids: Vec<String> = (0..count).map(|id| format!("payments-{id:07}")).collect();
     let mut producers = Vec::with_capacity(ids.len());
-    let started = allocation_counter::measure(|| {
+    let init_memory = allocation_counter::measure(|| {
         call(&mut coordinator, TransactionCoordinator::loaded);
         producers.extend(ids.iter().map(|id| init_producer(&mut coordinator, id)));
     });
-    let used = allocation_counter::measure(|| {
+    let transaction_memory = allocation_counter::measure(|| {
         for (id, producer) in ids.iter().zip(&producers) {
-            transaction(&mut coordinator, id, *producer, &topic, Monotonic::from_millis(5));
+            run_transaction(&mut coordinator, id, *producer, &topic, Monotonic::from_millis(5));
         }
     });
-    let total = started.bytes_current + used.bytes_current;
-    [started.bytes_current, total].map(|bytes| u64::try_from(bytes / count).unwrap())
+    let total = init_memory.bytes_current + transaction_memory.bytes_current;
+    [init_memory.bytes_current, total].map(|bytes| u64::try_from(bytes / count).unwrap())
 }
 
 #[test]
@@ -177,7 +178,7 @@ fn a_transactional_id_takes_little_memory() {
         let bytes = bytes_per_id(count);
         assert!(
             bytes.iter().zip(&limit).all(|(bytes, limit)| bytes <= limit),
-            "{bytes:?} of {count}"
+            "{bytes:?} bytes per id with {count} ids"
         );
     }
 }

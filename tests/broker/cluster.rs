@@ -1,7 +1,7 @@
 //! Three partitions, each with its own leader: the output topic, `__consumer_offsets` and
 //! `__transaction_state`. All traffic between them and their clients is a [`Message`].
 
-use crate::replica::{NOW, Replica, valid};
+use crate::replica::{NOW, Replica, validated};
 use kafka_coordination::broker::{Admission, Admitted, GroupShard, LogError, TransactionShard};
 use kafka_coordination::group::offsets::{
     Caller, CommitOffsets, FetchOffsets, FetchedOffset, FetchedOffsets, OffsetToCommit,
@@ -23,18 +23,20 @@ use std::collections::HashMap;
 pub(crate) const OUTPUT: &str = "output";
 pub(crate) const OFFSETS: &str = "__consumer_offsets";
 pub(crate) const TRANSACTION_STATE: &str = "__transaction_state";
-const ID: &str = "transformer";
+/// The transactional id, which is also the group id.
+const TRANSACTIONAL_ID: &str = "transformer";
 
 #[derive(Clone, Debug)]
 pub(crate) enum Request {
-    Init,
+    InitProducerId,
     FetchOffset { require_stable: bool },
     AddPartitions(ProducerKey),
     Produce(Vec<u8>),
     CommitOffset(ProducerKey, i64),
-    End(ProducerKey, bool),
+    EndTxn(ProducerKey, bool),
 }
 
+/// The body of a successful response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reply {
     Done,
@@ -44,7 +46,8 @@ pub(crate) enum Reply {
 
 pub(crate) type Response = Result<Reply, ErrorCode>;
 
-/// A transaction marker in flight. Its coordinator epoch identifies the shard that gets the result.
+/// A transaction marker in flight. Its coordinator epoch identifies the transaction coordinator
+/// that gets the result.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SentMarker {
     id: MarkId,
@@ -57,9 +60,9 @@ pub(crate) enum Message {
     Request(Request),
     Response(Response),
     /// A write's transaction verification (KIP-890), on its way to the transaction coordinator.
-    Admit(Request, Admission),
-    /// The transaction coordinator's response to `Admit`.
-    Admitted(Request, Admission, ErrorCode),
+    VerificationRequest(Request, Admission),
+    /// The transaction coordinator's response to `VerificationRequest`.
+    VerificationResponse(Request, Admission, ErrorCode),
     Marker(SentMarker),
     MarkerResult(SentMarker, MarkOutcome),
 }
@@ -67,7 +70,7 @@ pub(crate) enum Message {
 /// The recipient of a pending response.
 enum Waiter {
     Client,
-    Admission(Request, Admission),
+    Verification(Request, Admission),
     Marker(SentMarker),
 }
 
@@ -76,7 +79,9 @@ impl Waiter {
         let code = response.err().unwrap_or(ErrorCode::None);
         match self {
             Self::Client => Message::Response(response),
-            Self::Admission(request, admission) => Message::Admitted(request, admission, code),
+            Self::Verification(request, admission) => {
+                Message::VerificationResponse(request, admission, code)
+            }
             Self::Marker(marker) => Message::MarkerResult(marker, MarkOutcome::Answered(code)),
         }
     }
@@ -85,7 +90,7 @@ impl Waiter {
 pub(crate) struct Cluster {
     pub(crate) output: Replica,
     pub(crate) offsets: Replica,
-    pub(crate) state: Replica,
+    pub(crate) transaction_state: Replica,
     pub(crate) network: Vec<Message>,
     pub(crate) clock: ManualClock,
     pub(crate) version: TransactionVersion,
@@ -95,7 +100,7 @@ pub(crate) struct Cluster {
     /// Writes that wait for the output partition's high watermark to reach their end offset.
     purgatory: Vec<(i64, Waiter)>,
     /// The source of request ids, producer ids and leader epochs. It holds the last value used.
-    counter: u64,
+    last_id: u64,
 }
 
 impl Cluster {
@@ -103,7 +108,7 @@ impl Cluster {
         let mut cluster = Self {
             output: Replica::new(OUTPUT),
             offsets: Replica::new(OFFSETS),
-            state: Replica::new(TRANSACTION_STATE),
+            transaction_state: Replica::new(TRANSACTION_STATE),
             network: Vec::new(),
             clock: ManualClock::new(NOW),
             version,
@@ -111,7 +116,7 @@ impl Cluster {
             transactions: TransactionShard::new(TransactionConfig::default(), 0),
             waiters: HashMap::new(),
             purgatory: Vec::new(),
-            counter: 0,
+            last_id: 0,
         };
         cluster.poll();
         cluster
@@ -121,7 +126,7 @@ impl Cluster {
         match topic {
             OUTPUT => &mut self.output,
             OFFSETS => &mut self.offsets,
-            _ => &mut self.state,
+            _ => &mut self.transaction_state,
         }
     }
 
@@ -131,9 +136,9 @@ impl Cluster {
     }
 
     fn add_waiter(&mut self, waiter: Waiter) -> RequestId {
-        self.counter += 1;
-        self.waiters.insert(RequestId(self.counter), waiter);
-        RequestId(self.counter)
+        self.last_id += 1;
+        self.waiters.insert(RequestId(self.last_id), waiter);
+        RequestId(self.last_id)
     }
 
     fn respond(&mut self, request: RequestId, response: Response) {
@@ -144,14 +149,14 @@ impl Cluster {
         &mut self,
         call: impl FnOnce(&mut TransactionShard, &mut Replica, &mut TransactionEnv<'_>) -> T,
     ) -> T {
-        self.counter += 1;
+        self.last_id += 1;
         let env = &mut TransactionEnv {
             now: self.clock.monotonic(),
             time: self.clock.timestamp(),
             transaction_version: self.version,
-            producer_id: &mut Some(Ok(self.counter as i64)),
+            producer_id: &mut Some(Ok(self.last_id as i64)),
         };
-        call(&mut self.transactions, &mut self.state, env)
+        call(&mut self.transactions, &mut self.transaction_state, env)
     }
 
     fn with_groups<T>(
@@ -171,21 +176,25 @@ impl Cluster {
         match message {
             Message::Request(request) => self.serve(request),
             Message::Response(..) => panic!("responses go to the client"),
-            Message::Admit(request, admission) => {
-                self.counter += 1;
-                let key = RequestId(self.counter);
-                let code =
-                    self.with_transactions(|shard, _, env| shard.admit(key, ID, &admission, env));
+            Message::VerificationRequest(request, admission) => {
+                self.last_id += 1;
+                let request_id = RequestId(self.last_id);
+                let code = self.with_transactions(|shard, _, env| {
+                    shard.admit(request_id, TRANSACTIONAL_ID, &admission, env)
+                });
                 match code {
                     Some(code) => {
-                        self.network.push(Message::Admitted(request, admission, code));
+                        self.network.push(Message::VerificationResponse(request, admission, code));
                     }
                     None => {
-                        drop(self.waiters.insert(key, Waiter::Admission(request, admission)));
+                        drop(
+                            self.waiters
+                                .insert(request_id, Waiter::Verification(request, admission)),
+                        );
                     }
                 }
             }
-            Message::Admitted(request, admission, code) => {
+            Message::VerificationResponse(request, admission, code) => {
                 let topic = if matches!(request, Request::Produce(_)) { OUTPUT } else { OFFSETS };
                 match self.replica(topic).log.admit(admission, code) {
                     Ok(admitted) => self.write(&request, Some(admitted)),
@@ -201,10 +210,10 @@ impl Cluster {
                 let appended = log.append_marker(&it.marker, NOW, |batch| disk.store(batch));
                 self.await_commit(appended.map(|it| it.offsets.end), Waiter::Marker(it));
             }
-            Message::MarkerResult(SentMarker { id: mark, marker, topic }, outcome) => {
-                if self.state.log.leader_epoch() == Some(marker.coordinator_epoch) {
+            Message::MarkerResult(SentMarker { id: marker_id, marker, topic }, outcome) => {
+                if self.transaction_state.log.leader_epoch() == Some(marker.coordinator_epoch) {
                     self.with_transactions(|shard, _, env| {
-                        shard.coordinator().marked(mark, [(topic, 0, outcome)], env);
+                        shard.coordinator().marked(marker_id, [(topic, 0, outcome)], env);
                     });
                 }
             }
@@ -213,25 +222,30 @@ impl Cluster {
     }
 
     fn serve(&mut self, request: Request) {
-        let ((produce, offset_commit), client_version) = (self.api_versions(), self.version);
+        let ((produce_version, offset_commit_version), client_version) =
+            (self.api_versions(), self.version);
         let admission = match &request {
-            Request::Produce(bytes) => self.output.log.admission(&valid(bytes, produce), NOW),
+            Request::Produce(bytes) => {
+                self.output.log.admission(&validated(bytes, produce_version), NOW)
+            }
             &Request::CommitOffset(producer, _) => {
-                self.offsets.log.offset_commit_admission(producer, offset_commit, NOW)
+                self.offsets.log.offset_commit_admission(producer, offset_commit_version, NOW)
             }
             _ => return self.send_to_coordinator(&request, client_version),
         };
         match admission {
-            Ok(Some(admission)) => self.network.push(Message::Admit(request, admission)),
+            Ok(Some(admission)) => {
+                self.network.push(Message::VerificationRequest(request, admission));
+            }
             Ok(None) => self.write(&request, None),
             Err(error) => self.network.push(Message::Response(Err(error.code()))),
         }
     }
 
     fn send_to_coordinator(&mut self, request: &Request, client_version: TransactionVersion) {
-        let (key, transactional_id) = (self.add_waiter(Waiter::Client), ID);
+        let (request_id, transactional_id) = (self.add_waiter(Waiter::Client), TRANSACTIONAL_ID);
         match *request {
-            Request::Init => {
+            Request::InitProducerId => {
                 let init = InitProducerId {
                     transactional_id,
                     timeout_ms: 10_000,
@@ -240,7 +254,7 @@ impl Cluster {
                     expected: None,
                 };
                 self.with_transactions(|it, _, env| {
-                    it.coordinator().init_producer_id(key, &init, env);
+                    it.coordinator().init_producer_id(request_id, &init, env);
                 });
             }
             Request::AddPartitions(producer) => {
@@ -249,40 +263,42 @@ impl Cluster {
                     &topics.each_ref().map(|topic| TopicPartitions { topic, partitions: &[0] });
                 let add = AddPartitions { transactional_id, producer, partitions, client_version };
                 self.with_transactions(|it, _, env| {
-                    it.coordinator().add_partitions(key, &add, env);
+                    it.coordinator().add_partitions(request_id, &add, env);
                 });
             }
-            Request::End(producer, commit) => {
+            Request::EndTxn(producer, commit) => {
                 let end = EndTransaction { transactional_id, producer, commit, client_version };
                 self.with_transactions(|it, _, env| {
-                    it.coordinator().end_transaction(key, &end, env);
+                    it.coordinator().end_transaction(request_id, &end, env);
                 });
             }
             Request::FetchOffset { require_stable } => {
                 let partitions =
                     &[OffsetToFetch { topic: "input", topic_id: TopicId::ZERO, partition: 0 }];
                 let fetch = FetchOffsets {
-                    group_id: ID,
+                    group_id: TRANSACTIONAL_ID,
                     member_id: None,
                     epoch: -1,
                     require_stable,
                     partitions: Some(partitions),
                 };
-                self.with_groups(|it, _, env| it.coordinator().fetch_offsets(key, &fetch, env));
+                self.with_groups(|it, _, env| {
+                    it.coordinator().fetch_offsets(request_id, &fetch, env);
+                });
             }
             Request::Produce(_) | Request::CommitOffset(..) => panic!("{request:?} is a write"),
         }
     }
 
     pub(crate) fn write(&mut self, request: &Request, admitted: Option<Admitted>) {
-        let (produce, version) = self.api_versions();
+        let (produce_version, version) = self.api_versions();
         match *request {
             Request::Produce(ref bytes) => {
-                let appended = self.output.append(&valid(bytes, produce), admitted);
+                let appended = self.output.append(&validated(bytes, produce_version), admitted);
                 self.await_commit(appended.map(|it| it.offsets.end), Waiter::Client);
             }
             Request::CommitOffset(producer, offset) => {
-                let key = self.add_waiter(Waiter::Client);
+                let request_id = self.add_waiter(Waiter::Client);
                 let caller = Caller { version, member_id: "", instance_id: None, epoch: -1 };
                 let offsets = &[OffsetToCommit {
                     topic: "input",
@@ -292,9 +308,14 @@ impl Cluster {
                     leader_epoch: None,
                     metadata: "",
                 }];
-                let commit = CommitOffsets { group_id: ID, caller, retention_ms: None, offsets };
+                let commit = CommitOffsets {
+                    group_id: TRANSACTIONAL_ID,
+                    caller,
+                    retention_ms: None,
+                    offsets,
+                };
                 self.with_groups(|it, _, env| {
-                    it.stage_offsets(key, producer, &commit, admitted, env);
+                    it.stage_offsets(request_id, producer, &commit, admitted, env);
                 });
             }
             _ => panic!("{request:?} is not a write"),
@@ -326,9 +347,9 @@ impl Cluster {
                     let reply = producer.map(|it| it.map_or(Reply::Done, Reply::Producer));
                     self.respond(request, reply.map_err(|error| error.code()));
                 }
-                TransactionOutput::WriteMarker { mark, marker, partition } => {
+                TransactionOutput::WriteMarker { mark: marker_id, marker, partition } => {
                     let topic = if partition.topic.as_str() == OUTPUT { OUTPUT } else { OFFSETS };
-                    self.network.push(Message::Marker(SentMarker { id: mark, marker, topic }));
+                    self.network.push(Message::Marker(SentMarker { id: marker_id, marker, topic }));
                 }
                 other => panic!("{other:?}"),
             }
@@ -350,15 +371,15 @@ impl Cluster {
 
     /// Elects a new leader for the partition. The new leader's log ends at `end_offset`.
     pub(crate) fn fail_over(&mut self, topic: &str, end_offset: i64) {
-        self.counter += 1;
-        let epoch = self.counter as i32;
+        self.last_id += 1;
+        let epoch = self.last_id as i32;
         self.replica(topic).fail_over(end_offset, epoch);
         if topic == OUTPUT {
             let waiters = self.purgatory.drain(..);
             self.network
                 .extend(waiters.map(|(_, it)| it.respond(Err(ErrorCode::NotLeaderOrFollower))));
         }
-        // The old shard sees the new leader epoch and closes.
+        // The old coordinator shard sees the new leader epoch and closes.
         self.poll();
         if topic == OFFSETS {
             self.groups = GroupShard::new(GroupConfig::default(), epoch);
@@ -367,7 +388,7 @@ impl Cluster {
             }
         } else if topic == TRANSACTION_STATE {
             self.transactions = TransactionShard::new(TransactionConfig::default(), epoch);
-            for batch in self.state.disk.read() {
+            for batch in self.transaction_state.disk.read() {
                 self.transactions.replay(&batch, &mut |_, _| None).unwrap();
             }
         }
@@ -378,8 +399,9 @@ impl Cluster {
     pub(crate) fn run_until_idle(&mut self) -> Option<Response> {
         let mut last = None;
         loop {
-            // `TRANSACTION_STATE` twice: a transaction without partitions writes its complete
-            // record as soon as its prepare record is committed.
+            // `TRANSACTION_STATE` twice: a transaction without partitions writes its
+            // `CompleteAbort` or `CompleteCommit` record as soon as its prepare record is
+            // committed.
             for topic in [OUTPUT, OFFSETS, TRANSACTION_STATE, TRANSACTION_STATE] {
                 self.poll();
                 self.replica(topic).replicate();

@@ -15,8 +15,8 @@ fn heartbeat(topics: &mut InternalTopics, missing: &[&str], now_ms: i64) -> (Vec
     response
         .status
         .push(Status { code: StatusCode::MissingInternalTopics, detail: "Missing".into() });
-    let due = topics.to_create(&mut response, Monotonic::from_millis(now_ms));
-    (due.into_iter().map(|topic| topic.name).collect(), response.status.remove(0).detail)
+    let to_create_now = topics.to_create(&mut response, Monotonic::from_millis(now_ms));
+    (to_create_now.into_iter().map(|topic| topic.name).collect(), response.status.remove(0).detail)
 }
 
 #[test]
@@ -35,18 +35,18 @@ fn errors_are_reported_until_the_next_attempt() {
         topics.failed(name, "no brokers", Monotonic::from_millis(8_000));
     }
     assert_eq!(heartbeat(topics, &["b"], 8_000).1, "Missing; Creation failed: b (no brokers).");
-    let all =
+    let all_errors =
         "Missing; Creation failed: a (no brokers), b (no brokers), c (no brokers) and 2 more.";
-    assert_eq!(heartbeat(topics, &names, 17_999), (vec![], all.into()));
+    assert_eq!(heartbeat(topics, &names, 17_999), (vec![], all_errors.into()));
     assert_eq!(heartbeat(topics, &["b"], 18_000), (vec!["b".into()], "Missing".into()));
 }
 
 #[test]
 fn a_group_with_many_missing_topics_does_not_block_another_group() {
     let topics = &mut InternalTopics::default();
-    let many: Vec<String> = (0..1_500).map(|number| number.to_string()).collect();
-    let many: Vec<&str> = many.iter().map(String::as_str).collect();
-    assert_eq!(heartbeat(topics, &many, 0).0.len(), 1_500);
+    let many_topics: Vec<String> = (0..1_500).map(|number| number.to_string()).collect();
+    let many_topics: Vec<&str> = many_topics.iter().map(String::as_str).collect();
+    assert_eq!(heartbeat(topics, &many_topics, 0).0.len(), 1_500);
     assert_eq!(heartbeat(topics, &["other"], 1).0, ["other"]);
-    assert_eq!(heartbeat(topics, &many, 2).0.len(), 500, "only 1,000 are remembered");
+    assert_eq!(heartbeat(topics, &many_topics, 2).0.len(), 500, "only 1,000 are remembered");
 }

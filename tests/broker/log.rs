@@ -1,6 +1,6 @@
 //! Validation, appends and replay of one partition's log.
 
-use crate::replica::{NOW, Replica, batch, valid};
+use crate::replica::{NOW, Replica, batch, validated};
 use kafka_coordination::broker::{
     IsolationLevel, LogError, LogValidator, RecordCodec, RecordSummary,
 };
@@ -13,7 +13,7 @@ use kafka_coordination::{ErrorCode, Timestamp};
 const PRODUCER: ProducerKey = ProducerKey::new(7, 0);
 
 /// Returns a batch with `change` applied, and its length and checksum recomputed.
-fn altered(change: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
+fn altered_batch(change: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
     let mut bytes = batch(PRODUCER, 0, false, 0);
     change(&mut bytes);
     let (length, checksum) = (bytes.len() as u32 - 12, crc32c::crc32c(&bytes[21..]));
@@ -23,37 +23,37 @@ fn altered(change: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
 }
 
 /// The positions of the low byte of the attributes, and of the first byte of the records.
-const ATTRIBUTES: usize = 22;
-const RECORDS: usize = 61;
+const ATTRIBUTES_POSITION: usize = 22;
+const RECORDS_POSITION: usize = 61;
 
 #[test]
 fn invalid_batches_get_the_same_error_codes_as_in_kafka() {
-    let good = batch(PRODUCER, 0, false, 0);
-    let at =
+    let valid_batch = batch(PRODUCER, 0, false, 0);
+    let batch_at =
         |ms| encode_records(BatchHeader::new(NOW.saturating_add(ms)), [(&[][..], None)]).unwrap();
-    let mut corrupt = good.clone();
-    corrupt[RECORDS + 6] ^= 1;
+    let mut corrupt = valid_batch.clone();
+    corrupt[RECORDS_POSITION + 6] ^= 1;
     // A record without key and value, at offset delta 0.
-    let keyless = altered(|it| drop(it.splice(RECORDS.., [12, 0, 0, 0, 1, 1, 0])));
+    let keyless = altered_batch(|it| drop(it.splice(RECORDS_POSITION.., [12, 0, 0, 0, 1, 1, 0])));
     let mut validator = LogValidator::default();
     (validator.is_compacted, validator.timestamp_before_max_ms, validator.max_message_bytes) =
         (true, 5, 100);
     for (bytes, expected) in [
-        (good.clone(), ErrorCode::None),
-        (at(3_600_000), ErrorCode::None),
-        (at(3_600_001), ErrorCode::InvalidTimestamp),
-        (at(-6), ErrorCode::InvalidTimestamp),
+        (valid_batch.clone(), ErrorCode::None),
+        (batch_at(3_600_000), ErrorCode::None),
+        (batch_at(3_600_001), ErrorCode::InvalidTimestamp),
+        (batch_at(-6), ErrorCode::InvalidTimestamp),
         (Vec::new(), ErrorCode::InvalidRecord),
-        (good.repeat(2), ErrorCode::InvalidRecord),
-        (good[..70].to_vec(), ErrorCode::CorruptMessage),
+        (valid_batch.repeat(2), ErrorCode::InvalidRecord),
+        (valid_batch[..70].to_vec(), ErrorCode::CorruptMessage),
         (corrupt, ErrorCode::CorruptMessage),
         (keyless, ErrorCode::InvalidRecord),
-        (altered(|it| it.resize(101, 0)), ErrorCode::MessageTooLarge),
-        (altered(|it| it.push(0)), ErrorCode::InvalidRecord),
-        (altered(|it| it[RECORDS + 3] = 2), ErrorCode::InvalidRecord),
-        (altered(|it| it[ATTRIBUTES] = 0x20), ErrorCode::InvalidRecord),
-        (altered(|it| it[ATTRIBUTES] = 1), ErrorCode::InvalidRecord),
-        (altered(|it| it[ATTRIBUTES] = 4), ErrorCode::UnsupportedCompressionType),
+        (altered_batch(|it| it.resize(101, 0)), ErrorCode::MessageTooLarge),
+        (altered_batch(|it| it.push(0)), ErrorCode::InvalidRecord),
+        (altered_batch(|it| it[RECORDS_POSITION + 3] = 2), ErrorCode::InvalidRecord),
+        (altered_batch(|it| it[ATTRIBUTES_POSITION] = 0x20), ErrorCode::InvalidRecord),
+        (altered_batch(|it| it[ATTRIBUTES_POSITION] = 1), ErrorCode::InvalidRecord),
+        (altered_batch(|it| it[ATTRIBUTES_POSITION] = 4), ErrorCode::UnsupportedCompressionType),
         (batch(ProducerKey::new(-1, -1), -1, true, 0), ErrorCode::InvalidRecord),
     ] {
         let result = validator.validate(&bytes, 6, NOW, &mut |_, _| None);
@@ -71,9 +71,9 @@ fn a_stored_batch_has_its_offset_epoch_timestamp_and_a_valid_checksum() {
     // The fake compression reverses the bytes. The batch header has the wrong timestamp type and
     // max timestamp.
     let with_flag = |flag: u8| {
-        altered(|it| {
-            (it[ATTRIBUTES], it[42]) = (flag | 3, it[42] ^ 1);
-            it[RECORDS..].reverse();
+        altered_batch(|it| {
+            (it[ATTRIBUTES_POSITION], it[42]) = (flag | 3, it[42] ^ 1);
+            it[RECORDS_POSITION..].reverse();
         })
     };
     let mut reverse = |compression, bytes: &[u8]| {
@@ -95,7 +95,7 @@ fn a_stored_batch_has_its_offset_epoch_timestamp_and_a_valid_checksum() {
         let header = stored.header();
         assert_eq!((header.base_offset, header.partition_leader_epoch), (40, 3));
         assert_eq!((header.timestamp_type, header.max_timestamp), (timestamp_type, timestamp));
-        assert_eq!(stored.bytes()[RECORDS..], bytes[RECORDS..]);
+        assert_eq!(stored.bytes()[RECORDS_POSITION..], bytes[RECORDS_POSITION..]);
         // As in Kafka, a batch with the `LogAppendTime` flag is rejected unless the broker clears
         // the flag.
         let flagged = validator.validate(&with_flag(0x08), 12, later, &mut reverse).map(drop);
@@ -113,7 +113,7 @@ fn invalid_records_are_listed_up_to_a_limit() {
     assert!(errors.iter().map(|error| error.index).eq(0..10_000));
 }
 
-/// A codec that encodes the records of every batch as these bytes.
+/// A codec that encodes the records of every batch as the same fixed bytes.
 struct FixedCodec(Vec<u8>);
 
 impl RecordCodec for FixedCodec {
@@ -132,9 +132,10 @@ impl RecordCodec for FixedCodec {
 
 #[test]
 fn wrong_offset_deltas_or_another_compression_re_encode_the_batch() {
-    let (good, wrong_deltas) = (batch(PRODUCER, 0, false, 0), altered(|it| it[RECORDS + 3] = 2));
+    let (valid_batch, wrong_deltas) =
+        (batch(PRODUCER, 0, false, 0), altered_batch(|it| it[RECORDS_POSITION + 3] = 2));
     let mut validator = LogValidator::default();
-    for (bytes, compression) in [(&wrong_deltas, None), (&good, Some(Compression::Gzip))] {
+    for (bytes, compression) in [(&wrong_deltas, None), (&valid_batch, Some(Compression::Gzip))] {
         validator.compression = compression;
         let batch = validator.validate_with(bytes, 12, NOW, &mut FixedCodec(vec![1; 10]));
         let mut replica = Replica::new("orders");
@@ -142,10 +143,10 @@ fn wrong_offset_deltas_or_another_compression_re_encode_the_batch() {
         let stored = replica.disk.read().next().unwrap();
         stored.check_checksum().unwrap();
         assert_eq!(stored.header().compression, compression.unwrap_or(Compression::None));
-        assert_eq!(stored.bytes()[RECORDS..], [1; 10]);
+        assert_eq!(stored.bytes()[RECORDS_POSITION..], [1; 10]);
 
-        let grown = validator.validate_with(bytes, 12, NOW, &mut FixedCodec(vec![0; 2 << 20]));
-        assert_eq!(grown.unwrap_err().code(), ErrorCode::MessageTooLarge);
+        let oversized = validator.validate_with(bytes, 12, NOW, &mut FixedCodec(vec![0; 2 << 20]));
+        assert_eq!(oversized.unwrap_err().code(), ErrorCode::MessageTooLarge);
     }
 }
 
@@ -155,11 +156,11 @@ fn a_retry_is_stored_once() {
     let bytes = batch(PRODUCER, 0, false, 5);
     replica.disk.fails_writes = true;
     let rejected = LogError::Storage { code: ErrorCode::KafkaStorageError };
-    assert_eq!(replica.append(&valid(&bytes, 12), None), Err(rejected));
+    assert_eq!(replica.append(&validated(&bytes, 12), None), Err(rejected));
     replica.disk.fails_writes = false;
-    assert!(!replica.append(&valid(&bytes, 12), None).unwrap().is_duplicate);
+    assert!(!replica.append(&validated(&bytes, 12), None).unwrap().is_duplicate);
     replica.fail_over(1, 1);
-    let retry = replica.append(&valid(&bytes, 12), None).unwrap();
+    let retry = replica.append(&validated(&bytes, 12), None).unwrap();
     assert_eq!((retry.offsets, retry.is_duplicate), (0..1, true));
     assert_eq!(replica.consume(IsolationLevel::ReadUncommitted), Vec::<i64>::new());
     replica.replicate();
@@ -171,12 +172,12 @@ fn a_follower_appends_fetched_batches_in_order_and_rejects_produce() {
     let mut replica = Replica::new("orders");
     replica.log.set_leader_epoch(None);
     let bytes = batch(PRODUCER, 0, false, 5);
-    assert_eq!(replica.append(&valid(&bytes, 12), None), Err(LogError::NotLeader));
+    assert_eq!(replica.append(&validated(&bytes, 12), None), Err(LogError::NotLeader));
     let fetched = RecordBatch::read(&bytes).unwrap();
     assert_eq!(replica.log.replay(&fetched, NOW), Ok(()));
     assert!(replica.log.replay(&fetched, NOW).is_err());
     replica.log.advance_high_watermark(9);
     assert_eq!((replica.log.end_offset(), replica.log.high_watermark()), (1, 1));
-    let beyond = replica.log.fetch(2, IsolationLevel::ReadCommitted, |_| ((), 2));
-    assert_eq!(beyond, Err(ErrorCode::OffsetOutOfRange));
+    let out_of_range = replica.log.fetch(2, IsolationLevel::ReadCommitted, |_| ((), 2));
+    assert_eq!(out_of_range, Err(ErrorCode::OffsetOutOfRange));
 }

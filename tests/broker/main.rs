@@ -1,8 +1,8 @@
 //! Tests of the `broker` layer, which connects the state machines to partition logs.
 //!
 //! - [`log`]: one partition's log.
-//! - [`wiring`]: each mistake of the host (the embedding broker) that would break exactly-once
-//!   semantics is rejected, or is impossible.
+//! - [`host_mistakes`]: each mistake of the host (the embedding broker) that would break
+//!   exactly-once semantics is rejected, or is impossible.
 //! - [`topology`], [`internal_topics`]: topology descriptions and internal topics of streams
 //!   groups.
 //!
@@ -21,10 +21,10 @@
 extern crate alloc;
 
 mod cluster;
+mod host_mistakes;
 mod internal_topics;
 mod log;
 mod replica;
 #[path = "../support/seed.rs"]
 mod seed;
 mod topology;
-mod wiring;

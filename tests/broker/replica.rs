@@ -26,7 +26,7 @@ pub(crate) fn batch(
     encode_records(header, [(&b"key"[..], Some(&value.to_be_bytes()[..]))]).unwrap()
 }
 
-pub(crate) fn valid(bytes: &[u8], version: i16) -> ValidBatch<'_> {
+pub(crate) fn validated(bytes: &[u8], version: i16) -> ValidBatch<'_> {
     LogValidator::default().validate(bytes, version, NOW, &mut |_, _| None).unwrap()
 }
 

@@ -32,13 +32,13 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..Default::default() })]
 
     #[test]
-    fn cm_9_to_11_hold_for_any_inputs(
+    fn the_lifecycle_invariants_hold_for_any_inputs(
         inputs in prop::collection::vec((0..40_u8, any::<[bool; 3]>(), 0..3_000_i64), 0..200),
     ) {
         let mut lifecycle = BrokerLifecycle::start(config(), START).unwrap();
         let (mut now, mut state, mut is_ready, mut offset) = (START, BrokerState::Starting, false, -1);
         let mut in_flight: Option<RequestId> = None;
-        for (input, [a, b, c], number) in inputs {
+        for (input, [is_caught_up, is_fenced, should_shut_down], number) in inputs {
             while let Some(effect) = lifecycle.poll_effect() {
                 match effect {
                     LifecycleEffect::Register { request } => prop_assert!(in_flight.replace(request).is_none(), "CM-9"),
@@ -54,11 +54,12 @@ proptest! {
             if state == BrokerState::ShuttingDown {
                 prop_assert_eq!(lifecycle.next_deadline(), None);
             } else if in_flight.is_none() {
-                // A request is scheduled within the interval, unless the registration times out.
+                // A request is due within the heartbeat interval, unless the registration times
+                // out.
                 let mut later = lifecycle.clone();
                 later.handle_timeout(now.saturating_add(2_000));
-                let sent = |it: &BrokerLifecycle| it.stats().registrations + it.stats().heartbeats;
-                prop_assert!(sent(&later) > sent(&lifecycle) || later.state() > state, "CM-9");
+                let requests_sent = |it: &BrokerLifecycle| it.stats().registrations + it.stats().heartbeats;
+                prop_assert!(requests_sent(&later) > requests_sent(&lifecycle) || later.state() > state, "CM-9");
                 prop_assert!(lifecycle.next_deadline().is_some_and(|at| at <= now.saturating_add(2_000)));
             }
             match input {
@@ -67,7 +68,7 @@ proptest! {
                     let request = in_flight.take_if(|_| input > 0).unwrap_or(RequestId(u64::MAX));
                     let result = if input < 4 { Err(ErrorCode::StaleBrokerEpoch) } else { Ok(number) };
                     lifecycle.handle_registration_response(request, result, now);
-                    lifecycle.handle_heartbeat_response(request, result.map(|_| HeartbeatResponse::new(a, b, c)), now);
+                    lifecycle.handle_heartbeat_response(request, result.map(|_| HeartbeatResponse::new(is_caught_up, is_fenced, should_shut_down)), now);
                 }
                 20..32 => {
                     now = now.saturating_add(number);
@@ -84,7 +85,7 @@ proptest! {
                 36 => lifecycle.register_again(now),
                 37 => lifecycle.directory_failed(DIRECTORY, now),
                 38 => lifecycle.cordon(&[DIRECTORY], now),
-                _ if a => lifecycle.shut_down(now),
+                _ if is_caught_up => lifecycle.shut_down(now),
                 _ => {}
             }
         }
@@ -110,7 +111,7 @@ fn invalid_configs_are_rejected() {
 }
 
 #[test]
-fn an_image_shows_unsupported_features_misplaced_replicas_and_missing_directories() {
+fn an_image_reveals_unsupported_features_wrong_directory_assignments_and_missing_directories() {
     let mut lifecycle = BrokerLifecycle::start(config(), START).unwrap();
     lifecycle.handle_registration_response(RequestId(0), Ok(5), START);
     lifecycle.handle_heartbeat_response(
@@ -130,9 +131,9 @@ fn an_image_shows_unsupported_features_misplaced_replicas_and_missing_directorie
     let unsupported = lifecycle.registration().unsupported_features(update.image());
     assert_eq!(unsupported, [("group.version", 2), ("new.version", 2)]);
     // Broker 1 is the second replica of partition 0, whose directory is 101.
-    let misplaced = directory_assignments(&update, 1, |_| LogDirectoryId::from_u128(101));
+    let assignments = directory_assignments(&update, 1, |_| LogDirectoryId::from_u128(101));
     assert!(
-        misplaced
+        assignments
             .iter()
             .map(|it| (it.partition.topic_id, it.partition.partition))
             .eq([(topic_id(0), 1)])

@@ -1,5 +1,5 @@
-//! The metadata loader: its invariants over random metadata logs, and its errors. A fault is a
-//! record that cannot be applied to the image, and is skipped.
+//! The metadata loader: its invariants over random metadata logs, and its errors. A fault (as in
+//! Kafka's `FaultHandler`) is a record that cannot be applied to the image, and is skipped.
 //!
 //! | | invariant |
 //! | --- | --- |
@@ -32,16 +32,16 @@ const BROKER: i32 = 1;
 
 /// The parameters of one generated record. The cluster is small, so that records often affect the
 /// same topic or broker. Many records cannot be applied, and are faults.
-type Step = (u8, u8, i32, Vec<i32>, i32);
+type RecordParams = (u8, u8, i32, Vec<i32>, i32);
 
-fn steps() -> impl Strategy<Value = Vec<Step>> {
+fn steps() -> impl Strategy<Value = Vec<RecordParams>> {
     let step = (0..24_u8, 0..3_u8, 0..3, subsequence(vec![0, 1, 2, 3, 4], 1..=5), -2..3);
     prop::collection::vec(step, 1..80)
 }
 
 /// Encodes one record per step. Like a controller, it never reuses a topic id and never replaces a
 /// partition.
-fn log(steps: &[Step]) -> Vec<Vec<u8>> {
+fn encode_log(steps: &[RecordParams]) -> Vec<Vec<u8>> {
     let elr =
         FeatureLevelRecord { name: "eligible.leader.replicas.version".into(), feature_level: 1 };
     let mut values = records(0, 0);
@@ -101,24 +101,26 @@ fn snapshot_records_of(image: &ClusterImage) -> Vec<Vec<u8>> {
     image.snapshot_records().map(Result::unwrap).collect()
 }
 
-/// Models metadata transactions. Returns the count of visible records, and the records that take
-/// effect.
-fn committed(values: &[Vec<u8>]) -> (usize, Vec<Vec<u8>>) {
-    let (mut kept, mut open) = (Vec::new(), None);
+/// Models metadata transactions. Returns the count of records before the open transaction, if any,
+/// and the records that take effect.
+fn committed_records(values: &[Vec<u8>]) -> (usize, Vec<Vec<u8>>) {
+    let (mut effective, mut open_transaction) = (Vec::new(), None);
     for (offset, value) in values.iter().enumerate() {
-        match (MetadataRecord::decode(value).unwrap().0, open) {
-            (MetadataRecord::BeginTransaction(_), _) => open = open.or(Some((offset, kept.len()))),
-            (MetadataRecord::EndTransaction(_), _) => open = None,
-            (MetadataRecord::AbortTransaction(_), Some((_, length))) => {
-                kept.truncate(length);
-                open = None;
+        match (MetadataRecord::decode(value).unwrap().0, open_transaction) {
+            (MetadataRecord::BeginTransaction(_), _) => {
+                open_transaction = open_transaction.or(Some((offset, effective.len())));
             }
-            _ => kept.push(value.clone()),
+            (MetadataRecord::EndTransaction(_), _) => open_transaction = None,
+            (MetadataRecord::AbortTransaction(_), Some((_, length))) => {
+                effective.truncate(length);
+                open_transaction = None;
+            }
+            _ => effective.push(value.clone()),
         }
     }
-    let (visible, length) = open.unwrap_or((values.len(), kept.len()));
-    kept.truncate(length);
-    (visible, kept)
+    let (visible, length) = open_transaction.unwrap_or((values.len(), effective.len()));
+    effective.truncate(length);
+    (visible, effective)
 }
 
 /// The image of these records, loaded as one batch.
@@ -132,7 +134,7 @@ fn image_of(values: &[Vec<u8>]) -> ClusterImage {
 /// epoch.
 type Replicas = BTreeMap<(TopicId, i32), (bool, i32, i32)>;
 
-/// Returns the replicas on [`BROKER`], and checks CM-6.
+/// Returns the replicas on [`BROKER`], and checks that the image is consistent (CM-6).
 fn replicas(image: &ClusterImage) -> Replicas {
     let mut replicas = Replicas::new();
     assert_eq!(image.topics().count(), image.topic_count(), "CM-6");
@@ -153,23 +155,23 @@ fn replicas(image: &ClusterImage) -> Replicas {
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..Default::default() })]
 
-    /// The log is split into batches and publications at random, and some batches arrive as
-    /// snapshots.
+    /// CM-1 to CM-4, CM-6 and CM-7 of the table above. The log is split into batches and image
+    /// publications at random, and some batches arrive as snapshots.
     #[test]
-    fn cm_1_to_4_6_and_7_hold_however_the_log_arrives(
+    fn the_loader_invariants_hold_however_the_log_is_split(
         steps in steps(),
         splits in prop::collection::vec((1..9_usize, 0..6), 82),
     ) {
-        let values = log(&steps);
-        let (mut loader, mut host) = (MetadataLoader::new(), Replicas::new());
+        let values = encode_log(&steps);
+        let (mut loader, mut local_replicas) = (MetadataLoader::new(), Replicas::new());
         let (mut start, mut history) = (0, Vec::<(ClusterImage, Vec<Vec<u8>>)>::new());
         for (length, delivery) in splits {
             let end = values.len().min(start + length);
             if end == start {
                 break;
             }
-            let (visible, kept) = committed(&values[..end]);
-            let expected = snapshot_records_of(&image_of(&kept));
+            let (visible, effective) = committed_records(&values[..end]);
+            let expected = snapshot_records_of(&image_of(&effective));
             if delivery == 0 && visible == end {
                 let faults = loader.load_snapshot(end as i64, 1, &snapshot(&expected));
                 prop_assert_eq!(faults, Ok(Vec::new()), "CM-4");
@@ -183,12 +185,12 @@ proptest! {
             if let Some(update) = loader.publish() {
                 let local = update.local(BROKER);
                 for it in &local.deleted {
-                    prop_assert!(host.remove(&(it.topic_id, it.partition)).is_some(), "CM-7");
+                    prop_assert!(local_replicas.remove(&(it.topic_id, it.partition)).is_some(), "CM-7");
                 }
                 for (is_leader, list) in [(true, &local.leaders), (false, &local.followers)] {
                     for it in list {
                         let state = (is_leader, it.registration.leader_epoch(), it.registration.partition_epoch());
-                        host.insert((it.topic_id, it.partition), state);
+                        local_replicas.insert((it.topic_id, it.partition), state);
                     }
                 }
                 let is_later = history.last().is_none_or(|(last, _)| last.offset() <= update.offset());
@@ -196,7 +198,7 @@ proptest! {
             }
             prop_assert_eq!(loader.image().offset(), visible as i64 - 1, "CM-2");
             prop_assert_eq!(&snapshot_records_of(loader.image()), &expected, "CM-1, CM-2, CM-4");
-            prop_assert_eq!(&host, &replicas(loader.image()), "CM-7");
+            prop_assert_eq!(&local_replicas, &replicas(loader.image()), "CM-7");
             history.push((loader.image().clone(), expected));
         }
         for (image, expected) in &history {
@@ -204,10 +206,11 @@ proptest! {
         }
     }
 
+    /// CM-5 of the table above.
     #[test]
-    fn cm_5_a_fault_changes_nothing_but_the_offset(steps in steps()) {
+    fn a_fault_changes_nothing_but_the_offset(steps in steps()) {
         let mut loader = MetadataLoader::new();
-        for (offset, value) in (0..).zip(committed(&log(&steps)).1) {
+        for (offset, value) in (0..).zip(committed_records(&encode_log(&steps)).1) {
             let before = snapshot_records_of(loader.image());
             let faults = loader.load_batches(&batch(offset, 1, &[value])).unwrap();
             let update = loader.publish().unwrap();
@@ -219,20 +222,21 @@ proptest! {
         }
     }
 
+    /// CM-5 of the table above.
     #[test]
-    fn cm_5_corrupt_records_are_loaded_or_change_nothing_and_take_bounded_memory(
+    fn corrupt_records_are_loaded_or_change_nothing_and_take_bounded_memory(
         steps in steps(),
         (record, position, byte) in (any::<Index>(), any::<Index>(), any::<u8>()),
     ) {
-        let mut values = log(&steps);
-        let damaged = record.index(values.len());
-        *position.get_mut(&mut values[damaged]) = byte;
+        let mut values = encode_log(&steps);
+        let corrupt_index = record.index(values.len());
+        *position.get_mut(&mut values[corrupt_index]) = byte;
         let (bytes, mut loader, mut result) = (batch(0, 1, &values), MetadataLoader::new(), Ok(()));
         let cost = allocation_counter::measure(|| result = loader.load_batches(&bytes).map(drop));
         prop_assert!(cost.bytes_max <= 64 * bytes.len() as u64, "{:?}", cost);
         if let Err(error) = result {
-            let is_located = matches!(error, LoadError::Record { offset, .. } if offset == damaged as i64);
-            prop_assert!(is_located && loader.publish().is_none() && loader.next_offset() == 0);
+            let names_the_offset = matches!(error, LoadError::Record { offset, .. } if offset == corrupt_index as i64);
+            prop_assert!(names_the_offset && loader.publish().is_none() && loader.next_offset() == 0);
         }
     }
 }
@@ -240,12 +244,15 @@ proptest! {
 #[test]
 fn errors_name_the_offset_and_the_record_type_and_change_nothing() {
     let (mut values, mut loader) = (records(1, 1), MetadataLoader::new());
-    let (good, file) = (batch(0, 1, &values), snapshot(&values));
+    let (valid_batch, file) = (batch(0, 1, &values), snapshot(&values));
     let gap = LoadError::Gap { base_offset: 1, next_offset: 0 };
     assert_eq!(loader.load_batches(&batch(1, 1, &values)), Err(gap));
-    assert!(loader.load_batches(&good[..good.len() - 1]).is_err());
+    assert!(loader.load_batches(&valid_batch[..valid_batch.len() - 1]).is_err());
     for length in 0..file.len() {
-        assert!(loader.load_snapshot(3, 1, &file[..length]).is_err(), "cut to {length} bytes");
+        assert!(
+            loader.load_snapshot(3, 1, &file[..length]).is_err(),
+            "truncated to {length} bytes"
+        );
     }
     values[2].push(0);
     assert_eq!(
@@ -254,9 +261,9 @@ fn errors_name_the_offset_and_the_record_type_and_change_nothing() {
     );
     assert!(loader.publish().is_none());
     // A repeated batch and an older snapshot are ignored.
-    loader.load_batches(&good).unwrap();
+    loader.load_batches(&valid_batch).unwrap();
     assert_eq!(loader.publish().unwrap().snapshot_id(), Some((3, 1)));
-    assert_eq!(loader.load_batches(&good), Ok(Vec::new()));
+    assert_eq!(loader.load_batches(&valid_batch), Ok(Vec::new()));
     assert_eq!(loader.load_snapshot(2, 1, &file), Ok(Vec::new()));
     assert!(loader.publish().is_none());
 }

@@ -29,7 +29,7 @@ fn connection(api_key: i16, version: i16) -> ControllerConnection {
     let mut connection = ControllerConnection::new("");
     let api = ApiVersion::default().with_api_key(api_key).with_max_version(version);
     let call = connection.api_versions().unwrap();
-    connection.set_versions(respond(
+    connection.set_versions(decode_response(
         &call,
         &ApiVersionsResponse::default().with_api_keys(vec![api]),
         3,
@@ -39,7 +39,11 @@ fn connection(api_key: i16, version: i16) -> ControllerConnection {
 
 /// Decodes `response`, after checking that corrupted copies of it cause no panic and no large
 /// allocation.
-fn respond<T, R: Encodable + HeaderVersion>(call: &Call<T>, response: &R, version: i16) -> T {
+fn decode_response<T, R: Encodable + HeaderVersion>(
+    call: &Call<T>,
+    response: &R,
+    version: i16,
+) -> T {
     let id = i32::from_be_bytes(call.bytes()[4..8].try_into().unwrap());
     let mut bytes = BytesMut::new();
     ResponseHeader::default()
@@ -68,11 +72,12 @@ fn an_internal_topic_is_created_in_every_version() {
     let request = CreateTopicsRequest::default().with_topics(vec![topic]);
     for version in forwarded_versions(19).unwrap() {
         let configs = (version >= 5).then(CreatableTopicConfigs::default).into_iter().collect();
-        let result =
-            CreatableTopicResult::default().with_error_code(38).with_configs(Some(configs));
+        let result = CreatableTopicResult::default()
+            .with_error_code(ErrorCode::InvalidReplicationFactor.code())
+            .with_configs(Some(configs));
         let response = CreateTopicsResponse::default().with_topics(vec![result]);
         let call = connection(19, version).create_topics(&request).unwrap();
-        assert_eq!(respond(&call, &response, version), response);
+        assert_eq!(decode_response(&call, &response, version), response);
     }
 }
 
@@ -89,7 +94,9 @@ fn directory_assignments_are_grouped_and_failed_ones_are_returned() {
     let sizes =
         request.directories.iter().map(|it| (it.id.as_u128(), it.topics[0].partitions.len()));
     assert!(sizes.eq([(100, 1), (101, 2)]));
-    let failed = PartitionData::default().with_partition_index(1).with_error_code(6);
+    let failed = PartitionData::default()
+        .with_partition_index(1)
+        .with_error_code(ErrorCode::NotLeaderOrFollower.code());
     let topic = TopicData::default()
         .with_topic_id(topic_id(1).into())
         .with_partitions(vec![PartitionData::default(), failed]);
@@ -97,7 +104,7 @@ fn directory_assignments_are_grouped_and_failed_ones_are_returned() {
         DirectoryData::default().with_id(assignments[2].directory.into()).with_topics(vec![topic]);
     let response = AssignReplicasToDirsResponse::default().with_directories(vec![directory]);
     assert_eq!(
-        respond(&call, &response, 0),
+        decode_response(&call, &response, 0),
         Ok(vec![(assignments[2], ErrorCode::NotLeaderOrFollower)])
     );
 }
@@ -108,8 +115,9 @@ fn a_request_needs_a_common_version() {
     let error = connection.heartbeat(&Heartbeat::default()).unwrap_err();
     assert!(matches!(error, WireError::UnsupportedVersion { api_key: 63, .. }), "{error}");
     let call = connection.allocate_producer_ids(7, 40).unwrap();
-    let response = AllocateProducerIdsResponse::default().with_error_code(77);
-    assert_eq!(respond(&call, &response, 0), Err(ErrorCode::StaleBrokerEpoch));
+    let response =
+        AllocateProducerIdsResponse::default().with_error_code(ErrorCode::StaleBrokerEpoch.code());
+    assert_eq!(decode_response(&call, &response, 0), Err(ErrorCode::StaleBrokerEpoch));
 }
 
 #[test]

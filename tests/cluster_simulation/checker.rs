@@ -4,7 +4,7 @@
 use crate::broker::Broker;
 use crate::controller::{Controller, Partition};
 use crate::network::Member;
-use crate::plan::Workload;
+use crate::scenario::Workload;
 use crate::storage::{BatchId, Storage, first_value};
 use kafka_coordination::TopicIdPartition;
 use kafka_coordination::partition;
@@ -13,32 +13,34 @@ use std::collections::BTreeMap;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Invariant {
-    /// No two different records are committed at the same offset.
-    Pr12,
-    /// A write that is acknowledged with `acks=all` is in the committed log at its offsets.
-    Pr13,
-    /// Each member of the controller's ISR and ELR has the whole committed log. A broker that has
-    /// lost data is exempt until it registers again.
-    Pr14,
-    /// Below its own high watermark, each replica equals the committed log.
-    Pr15,
-    /// Unless the leader is under min ISR, its maximal ISR includes the controller's ISR and ELR.
-    Pr16,
-    /// An ISR member has the leader's records up to the log end offset that the leader has recorded
-    /// for it.
-    Pr17,
-    /// After the faults, all replicas are in the ISR with equal records, each high watermark is the
-    /// log end offset, and there is no pending ISR change, delayed operation or failed partition.
-    Pr18,
-    /// A broker acts on no metadata image that is older than its own registration.
-    Cm12,
-    /// A broker hosts a coordinator exactly for the partitions that it leads in its metadata image,
-    /// and in that leader epoch.
-    Cm13,
-    /// A broker claims a clean shutdown only if it has lost no record.
-    Cm14,
+    /// PR-12: no two different records are committed at the same offset.
+    OneRecordPerCommittedOffset,
+    /// PR-13: a write that is acknowledged with `acks=all` is in the committed log at its offsets.
+    AcknowledgedWriteIsCommitted,
+    /// PR-14: each member of the controller's ISR and ELR has the whole committed log. A broker
+    /// that has lost data is exempt until it re-registers.
+    IsrAndElrHaveCommittedLog,
+    /// PR-15: below its own high watermark, each replica equals the committed log.
+    ReplicaMatchesCommittedLog,
+    /// PR-16: unless the leader is under min ISR, its maximal ISR includes the controller's ISR and
+    /// ELR.
+    MaximalIsrCoversIsrAndElr,
+    /// PR-17: an ISR member has the leader's records up to the log end offset that the leader has
+    /// recorded for that member.
+    FollowerOffsetIsAccurate,
+    /// PR-18: after the faults, all replicas are in the ISR with equal records, each high watermark
+    /// is the log end offset, and there is no pending ISR change, delayed operation or failed
+    /// partition.
+    ReplicasConverge,
+    /// CM-12: a broker acts on no metadata image that is older than its own registration.
+    NoStaleMetadataImage,
+    /// CM-13: a broker hosts a coordinator exactly for the partitions that it leads in its metadata
+    /// image, and in that leader epoch.
+    CoordinatorsMatchLeadership,
+    /// CM-14: a broker claims a clean shutdown only if it has lost no record.
+    CleanShutdownLosesNoRecord,
     /// A coordinator sends no response or marker that depends on a loaded but uncommitted record.
-    LoadIsCommitted,
+    LoadedRecordsAreCommitted,
     /// An idempotent producer's batch is committed once, and each input is in the output once.
     NoDuplicate,
     /// No acknowledged transaction or offset is lost, and no input is skipped.
@@ -46,10 +48,10 @@ pub(crate) enum Invariant {
     /// A `read_committed` consumer gets no record of a transaction that was not committed.
     NoAbortedRecord,
     /// No partition has two consumers.
-    OneConsumer,
+    OneConsumerPerPartition,
     /// After the faults, all clients finish their work.
-    Progress,
-    /// The crate and the model do not panic.
+    ClientsFinish,
+    /// Neither the crate nor the simulation panics.
     NoPanic,
 }
 
@@ -66,7 +68,7 @@ struct CommittedLog {
     /// The highest log start offset of any leader.
     start_offset: i64,
     /// The offset of each batch of an idempotent producer, keyed by the value of its first record.
-    idempotent: BTreeMap<Vec<u8>, i64>,
+    idempotent_batches: BTreeMap<Vec<u8>, i64>,
 }
 
 pub(crate) struct Checker {
@@ -75,7 +77,7 @@ pub(crate) struct Checker {
     pub(crate) broker_with_data_loss: Option<i32>,
     /// The partitions that each consumer uses now.
     pub(crate) owned: BTreeMap<String, Vec<TopicIdPartition>>,
-    /// Which consumer was assigned a partition in each of its member epochs.
+    /// The member id of the consumer that was assigned a partition, by partition and member epoch.
     assignments: BTreeMap<(TopicIdPartition, i32), String>,
     committed: BTreeMap<TopicIdPartition, CommittedLog>,
     has_unclean_elections: bool,
@@ -95,7 +97,8 @@ impl Checker {
 
     /// Records a violation, which ends the run, unless unclean elections permit it.
     pub(crate) fn fail(&mut self, invariant: Invariant, detail: String) {
-        if !self.has_unclean_elections || matches!(invariant, Invariant::Pr18 | Invariant::Progress)
+        if !self.has_unclean_elections
+            || matches!(invariant, Invariant::ReplicasConverge | Invariant::ClientsFinish)
         {
             self.violation.get_or_insert(Violation { invariant, detail });
         }
@@ -115,8 +118,9 @@ impl Checker {
         self.committed.get(&id).map_or(0, |log| log.start_offset)
     }
 
-    /// Extends the committed log up to a leader's high watermark, and checks PR-12 and PR-15.
-    pub(crate) fn observe(
+    /// Extends the committed log up to a leader's high watermark, and checks that the replica
+    /// equals the committed log below its high watermark (PR-12, PR-15).
+    pub(crate) fn check_replica(
         &mut self,
         broker: i32,
         replica: &partition::Partition,
@@ -127,12 +131,16 @@ impl Checker {
         if replica.is_leader() {
             log.start_offset = log.start_offset.max(replica.log().start_offset());
         }
-        if self.has_unclean_elections || verify(log, disk) >= high_watermark {
+        if self.has_unclean_elections || matching_prefix_end(log, disk) >= high_watermark {
             return;
         }
         let offset = disk.verified_offset;
         if !replica.is_leader() || offset != log.records.len() as i64 {
-            let invariant = if replica.is_leader() { Invariant::Pr12 } else { Invariant::Pr15 };
+            let invariant = if replica.is_leader() {
+                Invariant::OneRecordPerCommittedOffset
+            } else {
+                Invariant::ReplicaMatchesCommittedLog
+            };
             let detail =
                 format!("{id:?} on broker {broker} differs at {offset} < {high_watermark}");
             return self.fail(invariant, detail);
@@ -145,8 +153,9 @@ impl Checker {
             log.records.resize(batch.end_offset as usize, *batch);
             let records = RecordBatch::read(bytes).unwrap();
             if records.header().producer_id >= 0 && !records.header().is_transactional {
-                let first =
-                    log.idempotent.insert(first_value(&records).to_vec(), batch.base_offset);
+                let first = log
+                    .idempotent_batches
+                    .insert(first_value(&records).to_vec(), batch.base_offset);
                 // A replica that never had the deleted original cannot recognize its retry.
                 duplicate = duplicate.or_else(|| first.filter(|first| *first >= log.start_offset));
             }
@@ -156,22 +165,26 @@ impl Checker {
         }
     }
 
-    /// Checks PR-14, PR-16 and PR-17.
+    /// Checks that the ISR and ELR members have the committed log (PR-14), and that each leader's
+    /// maximal ISR and follower offsets are safe (PR-16, PR-17).
     pub(crate) fn check_replicas(&mut self, controller: &Controller, brokers: &mut [Broker]) {
         if self.has_unclean_elections {
             return;
         }
         for (&id, partition) in &controller.partitions {
             let log = self.committed.entry(id).or_default();
-            let incomplete = partition.electable().find(|broker| {
+            let incomplete = partition.electable_replicas().find(|broker| {
                 let host = &mut brokers[*broker as usize];
                 let end_offset = host.replica(id).map_or(i64::MAX, |it| it.log().end_offset());
                 let disk = host.disk.logs.get_mut(&id);
-                let offset = disk.map_or(0, |disk| verify(log, disk)).min(end_offset);
+                let offset = disk.map_or(0, |disk| matching_prefix_end(log, disk)).min(end_offset);
                 offset < log.records.len() as i64 && Some(*broker) != self.broker_with_data_loss
             });
             if let Some(broker) = incomplete {
-                self.fail(Invariant::Pr14, format!("broker {broker} lacks records of {id:?}"));
+                self.fail(
+                    Invariant::IsrAndElrHaveCommittedLog,
+                    format!("broker {broker} lacks records of {id:?}"),
+                );
             }
             if let Some(leader) = partition.leader.map(|leader| &brokers[leader as usize])
                 && let Some(replica) = leader.replica(id)
@@ -192,14 +205,18 @@ impl Checker {
         let id = replica.id();
         let disk = |broker: i32| brokers[broker as usize].disk.logs.get(&id);
         let leader = partition.leader.unwrap();
-        let is_waited_for = |broker: i32| {
+        let is_in_maximal_isr = |broker: i32| {
             let mut followers = replica.followers().iter();
             broker == leader || followers.any(|it| it.id() == broker && it.is_in_maximal_isr())
         };
         if !replica.is_under_min_isr()
-            && let Some(broker) = partition.electable().find(|broker| !is_waited_for(*broker))
+            && let Some(broker) =
+                partition.electable_replicas().find(|broker| !is_in_maximal_isr(*broker))
         {
-            self.fail(Invariant::Pr16, format!("{id:?} does not wait for broker {broker}"));
+            self.fail(
+                Invariant::MaximalIsrCoversIsrAndElr,
+                format!("{id:?} does not wait for broker {broker}"),
+            );
         }
         for follower in replica.followers() {
             let (broker, last) = (follower.id(), follower.log_end_offset() - 1);
@@ -211,7 +228,7 @@ impl Checker {
                     .is_some_and(|it| it.batch_at(last) == disk(leader).unwrap().batch_at(last))
             {
                 self.fail(
-                    Invariant::Pr17,
+                    Invariant::FollowerOffsetIsAccurate,
                     format!("broker {broker} lacks offset {last} of {id:?}"),
                 );
             }
@@ -242,14 +259,17 @@ impl Checker {
                 other_owner = other_owner.or_else(|| other.map(|(other, _)| other.clone()));
             }
             if let Some(other_owner) = other_owner {
-                self.fail(Invariant::OneConsumer, format!("{id:?}: {member:?} and {other_owner}"));
+                self.fail(
+                    Invariant::OneConsumerPerPartition,
+                    format!("{id:?}: {member:?} and {other_owner}"),
+                );
             }
         }
     }
 }
 
 /// Returns the offset up to which a replica equals the committed log, ignoring deleted records.
-fn verify(log: &CommittedLog, disk: &mut Storage) -> i64 {
+fn matching_prefix_end(log: &CommittedLog, disk: &mut Storage) -> i64 {
     let mut offset = disk.verified_offset.max(log.start_offset);
     while let Some(committed) = log.records.get(offset as usize)
         && disk.batch_at(offset) == Some(*committed)
@@ -260,7 +280,7 @@ fn verify(log: &CommittedLog, disk: &mut Storage) -> i64 {
     offset
 }
 
-/// Returns the reason why PR-18 does not hold yet, if any.
+/// Returns the reason why the replicas have not converged yet (PR-18), if any.
 pub(crate) fn convergence_failure(
     controller: &Controller,
     brokers: &[Broker],

@@ -4,10 +4,10 @@
 use crate::broker::Bug;
 use crate::checker::Invariant;
 use crate::coverage::RareState;
-use crate::network::{Call, Context, Event, Node, Reply, Request, Response, START};
-use crate::plan::{
-    BROKER_SESSION_MS, EVENTS, INPUT, INPUT_PARTITIONS, MIN_ISR, OFFSETS, OUTPUT,
-    TRANSACTION_PARTITIONS, TRANSACTIONS, Workload,
+use crate::network::{Context, Event, Node, Reply, ReplyTo, Request, Response, START_TIME};
+use crate::scenario::{
+    BROKER_SESSION_TIMEOUT_MS, EVENTS_TOPIC, INPUT_PARTITIONS, INPUT_TOPIC, MIN_ISR,
+    OFFSETS_PARTITION, OUTPUT_PARTITION, TRANSACTION_PARTITIONS, TRANSACTION_STATE_TOPIC, Workload,
 };
 use kafka_coordination::kraft::log::encode_data_batch;
 use kafka_coordination::lifecycle::{Heartbeat, HeartbeatResponse, Registration};
@@ -34,7 +34,7 @@ pub(crate) struct Partition {
 
 impl Partition {
     /// The replicas that may be elected.
-    pub(crate) fn electable(&self) -> impl Iterator<Item = i32> {
+    pub(crate) fn electable_replicas(&self) -> impl Iterator<Item = i32> {
         self.isr.iter().chain(&self.elr).copied()
     }
 }
@@ -53,7 +53,7 @@ struct Broker {
 #[derive(Default)]
 pub(crate) struct Controller {
     pub(crate) partitions: BTreeMap<TopicIdPartition, Partition>,
-    /// The current topic id of [`EVENTS`].
+    /// The current topic id of [`EVENTS_TOPIC`].
     pub(crate) events_topic: TopicId,
     brokers: BTreeMap<i32, Broker>,
     /// The records of the next batch, and its base offset.
@@ -75,13 +75,13 @@ impl Controller {
                 },
             );
         }
-        controller.recreate_events(cx);
-        if cx.plan.workload == Workload::ExactlyOnce {
+        controller.recreate_events_topic(cx);
+        if cx.scenario.workload == Workload::ExactlyOnce {
             let partitions = TRANSACTION_PARTITIONS as i32;
-            controller.create_topic("__consumer_offsets", OFFSETS.topic_id, 1, cx);
-            controller.create_topic("__transaction_state", TRANSACTIONS, partitions, cx);
-            controller.create_topic("input", INPUT, INPUT_PARTITIONS, cx);
-            controller.create_topic("output", OUTPUT.topic_id, 1, cx);
+            controller.create_topic("__consumer_offsets", OFFSETS_PARTITION.topic_id, 1, cx);
+            controller.create_topic("__transaction_state", TRANSACTION_STATE_TOPIC, partitions, cx);
+            controller.create_topic("input", INPUT_TOPIC, INPUT_PARTITIONS, cx);
+            controller.create_topic("output", OUTPUT_PARTITION.topic_id, 1, cx);
         }
         cx.schedule(cx.now, Node::Controller, Event::Timer);
         controller
@@ -93,9 +93,9 @@ impl Controller {
 
     pub(crate) fn handle(&mut self, event: Event, cx: &mut Context) {
         match event {
-            Event::Request(call, request) => self.serve(call, request, cx),
+            Event::Request(reply_to, request) => self.serve(reply_to, request, cx),
             Event::Timer => {
-                for id in 0..cx.plan.brokers {
+                for id in 0..cx.scenario.brokers {
                     if self.brokers.get(&id).is_some_and(|it| !it.has_session(cx.now)) {
                         self.fence(id, cx);
                     }
@@ -112,11 +112,11 @@ impl Controller {
             return;
         }
         let mut bytes = Vec::new();
-        encode_data_batch(self.next_offset, 1, START, &self.batch, &mut bytes).unwrap();
+        encode_data_batch(self.next_offset, 1, START_TIME, &self.batch, &mut bytes).unwrap();
         self.next_offset += self.batch.drain(..).len() as i64;
         cx.metadata_log.push(bytes);
-        for id in 0..cx.plan.brokers {
-            let at = cx.random_time(1, 3 * cx.plan.latency_ms);
+        for id in 0..cx.scenario.brokers {
+            let at = cx.random_time(1, 3 * cx.scenario.latency_ms);
             cx.schedule(at, Node::Broker(id), Event::Metadata);
         }
     }
@@ -145,14 +145,14 @@ impl Controller {
         }
     }
 
-    pub(crate) fn recreate_events(&mut self, cx: &mut Context) {
+    pub(crate) fn recreate_events_topic(&mut self, cx: &mut Context) {
         let topic_id = self.events_topic;
         if !topic_id.is_zero() {
             self.write(0, RemoveTopicRecord { topic_id });
             self.partitions.retain(|id, _| id.topic_id != topic_id);
         }
         self.events_topic = TopicId::from_u128(100 + u128::from(cx.unique_id()));
-        self.create_topic(EVENTS, self.events_topic, cx.plan.event_partitions, cx);
+        self.create_topic(EVENTS_TOPIC, self.events_topic, cx.scenario.event_partitions, cx);
     }
 
     /// Creates a topic. If the ISR is below min ISR, the inactive replicas start in the ELR, so
@@ -160,8 +160,8 @@ impl Controller {
     fn create_topic(&mut self, name: &str, topic_id: TopicId, partitions: i32, cx: &mut Context) {
         self.write(0, TopicRecord { name: name.into(), topic_id });
         for partition_id in 0..partitions {
-            let first = cx.rng.below(cx.plan.brokers as usize) as i32;
-            let replicas: Vec<_> = (first..first + 3).map(|id| id % cx.plan.brokers).collect();
+            let first = cx.rng.below(cx.scenario.brokers as usize) as i32;
+            let replicas: Vec<_> = (first..first + 3).map(|id| id % cx.scenario.brokers).collect();
             let (isr, mut elr): (Vec<_>, Vec<_>) =
                 replicas.iter().partition(|id| self.is_active(**id));
             elr.retain(|_| isr.len() < MIN_ISR);
@@ -181,23 +181,23 @@ impl Controller {
         }
     }
 
-    fn serve(&mut self, call: Call, request: Request, cx: &mut Context) {
+    fn serve(&mut self, reply_to: ReplyTo, request: Request, cx: &mut Context) {
         let response = match request {
-            // The connection of a registration that has timed out is closed.
-            Request::Register(_) if call.deadline <= cx.now => return,
+            // The broker has closed the connection if its registration request has timed out.
+            Request::Register(_) if reply_to.deadline <= cx.now => return,
             Request::Register(registration) => self.register(*registration, cx),
             Request::Heartbeat(heartbeat) => self.heartbeat(&heartbeat, cx),
             Request::AlterPartition(request) => self.alter_partition(&request, cx),
             other => panic!("{other:?}"),
         };
-        cx.respond(Node::Controller, call, response);
+        cx.respond(Node::Controller, reply_to, response);
     }
 
     fn register(&mut self, registration: Registration, cx: &mut Context) -> Response {
         let id = registration.broker_id;
         let previous = self.brokers.get(&id);
         match previous {
-            Some(it) if it.registration == registration => return Ok(Reply::Registered(it.epoch)),
+            Some(it) if it.registration == registration => return Ok(Reply::BrokerEpoch(it.epoch)),
             Some(it) if it.has_session(cx.now) => {
                 return Err(ErrorCode::DuplicateBrokerRegistration);
             }
@@ -205,7 +205,10 @@ impl Controller {
         }
         let is_clean = previous.is_none_or(|it| Some(it.epoch) == registration.previous_epoch);
         if cx.checker.broker_with_data_loss.take_if(|lost| *lost == id).is_some() && is_clean {
-            cx.checker.fail(Invariant::Cm14, format!("broker {id} claims a clean shutdown"));
+            cx.checker.fail(
+                Invariant::CleanShutdownLosesNoRecord,
+                format!("broker {id} claims a clean shutdown"),
+            );
         }
         let epoch = self.next_offset + self.batch.len() as i64;
         let record = RegisterBrokerRecord {
@@ -227,7 +230,7 @@ impl Controller {
         };
         self.brokers.insert(id, broker);
         self.update_all_partitions((!is_clean).then_some(id), cx);
-        Ok(Reply::Registered(epoch))
+        Ok(Reply::BrokerEpoch(epoch))
     }
 
     fn heartbeat(&mut self, heartbeat: &Heartbeat, cx: &mut Context) -> Response {
@@ -268,10 +271,10 @@ impl Controller {
                     cx.coverage.reach(RareState::InvalidUpdateVersion);
                 }
                 Err(ErrorCode::FencedLeaderEpoch) => {
-                    cx.coverage.reach(RareState::ProposalOfDeposedLeader);
+                    cx.coverage.reach(RareState::AlterPartitionFromStaleLeader);
                 }
                 Err(ErrorCode::NewLeaderElected) => {
-                    cx.coverage.reach(RareState::ProposalMovedLeadership);
+                    cx.coverage.reach(RareState::AlterPartitionMovedLeadership);
                 }
                 _ => {}
             }
@@ -333,22 +336,22 @@ impl Controller {
         self.update_all_partitions(None, cx);
     }
 
-    /// Removes the brokers that are not active from all ISRs, and elects missing leaders.
-    fn update_all_partitions(&mut self, unclean: Option<i32>, cx: &mut Context) {
+    /// Removes the fenced and shutting-down brokers from all ISRs, and elects missing leaders.
+    fn update_all_partitions(&mut self, unclean_broker: Option<i32>, cx: &mut Context) {
         for (id, mut target) in self.partitions.clone() {
             target.isr.retain(|broker| self.is_active(*broker));
-            self.change_partition(id, target, unclean, cx);
+            self.change_partition(id, target, unclean_broker, cx);
         }
     }
 
     /// Applies a change of the ISR, the replicas or the leader, updates the ELR and the epochs, and
-    /// writes the `PartitionChangeRecord`. `unclean` is a broker that may have lost records in an
-    /// unclean shutdown.
+    /// writes the `PartitionChangeRecord`. `unclean_broker` may have lost records in an unclean
+    /// shutdown.
     fn change_partition(
         &mut self,
         id: TopicIdPartition,
         mut new: Partition,
-        unclean: Option<i32>,
+        unclean_broker: Option<i32>,
         cx: &mut Context,
     ) {
         let old = self.partitions[&id].clone();
@@ -362,7 +365,7 @@ impl Controller {
             new.isr.len() < MIN_ISR
                 && !new.isr.contains(broker)
                 && new.replicas.contains(broker)
-                && Some(*broker) != unclean
+                && Some(*broker) != unclean_broker
         };
         new.elr = old.elr.iter().chain(&old.isr).copied().filter(belongs_in_elr).collect();
         if !new.leader.is_some_and(|leader| new.isr.contains(&leader)) {
@@ -397,12 +400,12 @@ impl Controller {
 
     fn elect_leader(&self, partition: &mut Partition, cx: &mut Context) {
         let Partition { replicas, isr, elr, leader, .. } = partition;
-        let first_active = |among: &[i32]| {
-            replicas.iter().copied().find(|id| among.contains(id) && self.is_active(*id))
+        let first_active = |candidates: &[i32]| {
+            replicas.iter().copied().find(|id| candidates.contains(id) && self.is_active(*id))
         };
         *leader = first_active(if isr.is_empty() { elr } else { isr });
         cx.coverage.reach_if(leader.is_some() && isr.is_empty(), RareState::ElectionFromElr);
-        if leader.is_none() && cx.plan.workload == Workload::UncleanElections {
+        if leader.is_none() && cx.scenario.workload == Workload::UncleanElections {
             *leader = first_active(replicas);
             if leader.is_some() {
                 cx.coverage.reach(RareState::UncleanElection);
@@ -427,6 +430,6 @@ impl Controller {
 
 impl Broker {
     const fn has_session(&self, now: Monotonic) -> bool {
-        now.millis_since(self.last_heartbeat) < BROKER_SESSION_MS
+        now.millis_since(self.last_heartbeat) < BROKER_SESSION_TIMEOUT_MS
     }
 }

@@ -1,10 +1,10 @@
-//! Injects the faults of a plan.
+//! Injects the faults of a scenario.
 
 use crate::broker::Broker;
 use crate::clients::Clients;
 use crate::controller::{Controller, Partition};
 use crate::network::{Context, Event, Node, Request};
-use crate::plan::{Fault, Workload};
+use crate::scenario::{Fault, Workload};
 use kafka_coordination::{Monotonic, TopicIdPartition};
 use std::collections::BTreeMap;
 
@@ -45,7 +45,7 @@ impl FaultInjector {
             let ends = steps.iter().map(|(delay_ms, step)| delay_ms + step.duration_ms);
             let fault_free_ms = ends.max().filter(|_| is_undisturbed).unwrap_or(0);
             self.next_fault_at =
-                cx.random_time(fault_free_ms + 1, fault_free_ms + cx.plan.fault_interval_ms);
+                cx.random_time(fault_free_ms + 1, fault_free_ms + cx.scenario.fault_interval_ms);
             cx.schedule(self.next_fault_at, Node::FaultInjector, Event::Timer);
             for (delay_ms, injection) in steps {
                 let at = cx.now.saturating_add(delay_ms);
@@ -64,15 +64,15 @@ fn random_injection(controller: &Controller, cx: &mut Context) -> Injection {
     // Leaders and ISR members are picked more often.
     let Partition { isr, leader, .. } = &controller.partitions[&partition];
     let candidates: Vec<_> =
-        (0..cx.plan.brokers).chain(isr.iter().copied()).chain(*leader).collect();
+        (0..cx.scenario.brokers).chain(isr.iter().copied()).chain(*leader).collect();
     let (broker, peer) = (cx.rng.pick(&candidates), cx.rng.pick(&candidates));
     let peer = if peer == broker { Node::Controller } else { Node::Broker(peer) };
     let longest_ms = cx.rng.pick(&[300, 1_000, 2_500]);
     let duration_ms = cx.rng.between(50, longest_ms);
-    Injection { fault: cx.rng.pick(&cx.plan.faults), partition, broker, peer, duration_ms }
+    Injection { fault: cx.rng.pick(&cx.scenario.faults), partition, broker, peer, duration_ms }
 }
 
-/// Expands a fault into its simple faults, each with its delay.
+/// Expands a fault into its single-step faults, each with its delay in milliseconds.
 fn steps(picked: Injection, controller: &Controller, cx: &mut Context) -> Vec<(i64, Injection)> {
     let partition = &controller.partitions[&picked.partition];
     let followers = partition.isr.iter().copied().filter(|id| Some(*id) != partition.leader);
@@ -90,38 +90,50 @@ fn steps(picked: Injection, controller: &Controller, cx: &mut Context) -> Vec<(i
     };
     match picked.fault {
         Fault::LeadershipFlap => {
-            let (first_election_ms, interim_ms) =
+            let (first_election_ms, interim_leadership_ms) =
                 (cx.rng.between(200, 400), cx.rng.between(50, 400));
-            let ahead = followers.iter().copied().find(|id| *id != follower).unwrap_or(follower);
-            let early = cx.rng.between(0, 150);
+            let other_follower =
+                followers.iter().copied().find(|id| *id != follower).unwrap_or(follower);
+            let lead_time_ms = cx.rng.between(0, 150);
             let (fault, broker) = cx.rng.pick(&[
                 (Fault::MetadataStall, leader),
                 (Fault::Pause, leader),
-                (Fault::StalledLink, ahead),
+                (Fault::StalledLink, other_follower),
             ]);
             vec![
-                (0, step(Fault::NetworkPartition, follower, first_election_ms + interim_ms)),
-                (first_election_ms - early, step(fault, broker, early + interim_ms + 100)),
-                (first_election_ms, step(Fault::Election, follower, 0)),
-                (first_election_ms + interim_ms, step(Fault::Election, leader, 0)),
+                (
+                    0,
+                    step(
+                        Fault::NetworkPartition,
+                        follower,
+                        first_election_ms + interim_leadership_ms,
+                    ),
+                ),
+                (
+                    first_election_ms - lead_time_ms,
+                    step(fault, broker, lead_time_ms + interim_leadership_ms + 100),
+                ),
+                (first_election_ms, step(Fault::ElectLeader, follower, 0)),
+                (first_election_ms + interim_leadership_ms, step(Fault::ElectLeader, leader, 0)),
             ]
         }
-        Fault::CrashWhileProposed => {
-            let crash = cx.rng.between(300, 600);
+        Fault::CrashDuringIsrExpansion => {
+            let crash_ms = cx.rng.between(300, 600);
             vec![
                 (0, step(Fault::AlterPartitionOutage, leader, 2_500)),
-                (0, step(Fault::Fence, follower, 0)),
-                (crash, step(Fault::Crash, follower, 0)),
-                (crash, step(Fault::NetworkPartition, follower, 2_500)),
+                (0, step(Fault::FenceBroker, follower, 0)),
+                (crash_ms, step(Fault::Crash, follower, 0)),
+                (crash_ms, step(Fault::NetworkPartition, follower, 2_500)),
             ]
         }
         Fault::IsolatedLeader => {
-            let (deposed, end) = (cx.rng.between(100, 700), cx.rng.between(1_000, 1_800));
-            let cuts = followers.iter().map(|id| (0, step(Fault::NetworkPartition, *id, end)));
-            let mut steps: Vec<_> = cuts.collect();
+            let (fence_ms, end) = (cx.rng.between(100, 700), cx.rng.between(1_000, 1_800));
+            let disconnections =
+                followers.iter().map(|id| (0, step(Fault::NetworkPartition, *id, end)));
+            let mut steps: Vec<_> = disconnections.collect();
             steps.extend([
                 (0, step(Fault::MetadataStall, leader, end)),
-                (deposed, step(Fault::Fence, leader, 0)),
+                (fence_ms, step(Fault::FenceBroker, leader, 0)),
                 (end - 200, step(Fault::DeleteRecords, leader, 0)),
             ]);
             steps
@@ -161,28 +173,28 @@ fn inject(
                 .insert((peer.min(Node::Broker(id)), peer.max(Node::Broker(id))), until);
         }
         Fault::StalledLink => {
-            cx.stalls.insert((Node::Broker(id), peer), until);
+            cx.stalled_links.insert((Node::Broker(id), peer), until);
         }
-        Fault::Fence => controller.fence(id, cx),
-        Fault::Election => controller.elect(partition, id, cx),
+        Fault::FenceBroker => controller.fence(id, cx),
+        Fault::ElectLeader => controller.elect(partition, id, cx),
         Fault::Reassignment => {
             let broker = cx.rng.below(brokers.len()) as i32;
             controller.reassign(partition, broker, cx);
         }
         Fault::DeleteRecords => {
-            let index = partition.partition % cx.plan.event_partitions;
+            let index = partition.partition % cx.scenario.event_partitions;
             let id = TopicIdPartition::new(controller.events_topic, index);
             let leader = controller.partitions[&id].leader.unwrap_or(0);
             let replica = brokers[leader as usize].replica(id);
             let committed = replica.map_or(0, |replica| replica.log().high_watermark());
             let offset = committed - cx.rng.between(0, committed.min(3));
-            cx.call(
+            cx.send_request(
                 Node::FaultInjector,
                 Node::Broker(leader),
                 Request::DeleteRecords { id, offset },
             );
         }
-        Fault::RecreateTopic => controller.recreate_events(cx),
+        Fault::RecreateTopic => controller.recreate_events_topic(cx),
         Fault::ProcessorCrash => clients.crash_a_processor(cx),
         Fault::ProcessorPause => clients.pause_a_processor(cx),
         // The state of the broker or the partition does not allow this fault.
@@ -190,7 +202,7 @@ fn inject(
         | Fault::ControlledShutdown
         | Fault::Crash
         | Fault::LeadershipFlap
-        | Fault::CrashWhileProposed
+        | Fault::CrashDuringIsrExpansion
         | Fault::IsolatedLeader => {}
     }
 }
@@ -200,9 +212,9 @@ fn inject(
 fn may_lose_data(id: i32, controller: &Controller, cx: &Context) -> bool {
     let has_other = |partition: &Partition| {
         let removing = partition.reassignment.map(|(_, removing)| removing);
-        partition.electable().any(|other| other != id && Some(other) != removing)
+        partition.electable_replicas().any(|other| other != id && Some(other) != removing)
     };
-    cx.plan.workload == Workload::UncleanElections
+    cx.scenario.workload == Workload::UncleanElections
         || cx.checker.broker_with_data_loss.is_none()
             && controller.partitions.values().all(has_other)
 }

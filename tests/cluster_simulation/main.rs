@@ -1,7 +1,7 @@
 //! Simulates whole clusters on the `broker` layer, with a virtual clock, network and disks.
 //!
 //! Three to five brokers follow a model of Kafka's [`controller`], and serve [`clients`] under the
-//! faults of a [`plan`]. The [`checker`] has the invariants. A seed determines the whole run.
+//! faults of a [`scenario`]. The [`checker`] has the invariants. A seed determines the whole run.
 //!
 //! | variable | effect |
 //! | --- | --- |
@@ -30,42 +30,42 @@ mod controller;
 mod coverage;
 mod fault_injector;
 mod network;
-mod plan;
+mod scenario;
 #[path = "../support/seed.rs"]
 mod seed;
+mod simulation;
 mod storage;
-mod world;
 
 use broker::BUGS;
 use coverage::Coverage;
-use plan::Workload;
+use scenario::Workload;
+use simulation::run;
 use std::time::{Duration, Instant};
 use tracing::Level;
-use world::run;
 
 /// The default seed count, unless an environment variable overrides it.
 const SEEDS: u64 = 8;
 /// A seed count that reaches every rare state (see [`coverage`]); fewer seeds may not.
-const SEEDS_TO_COVER: u64 = 2_000;
-/// The seed count within which each planted bug (see [`BUGS`]) has to violate an invariant.
-const SEEDS_TO_FIND: u64 = 2_000;
+const SEEDS_FOR_FULL_COVERAGE: u64 = 2_000;
+/// The seed count within which each injected bug (see [`BUGS`]) has to violate an invariant.
+const SEEDS_TO_DETECT_BUG: u64 = 2_000;
 
-fn variable(name: &str) -> Option<u64> {
+fn env_number(name: &str) -> Option<u64> {
     let value = std::env::var(name).ok()?;
     Some(value.parse().unwrap_or_else(|_| panic!("{name} is not a number: {value}")))
 }
 
 #[test]
 fn clusters_keep_their_invariants() {
-    if let Some(seed) = variable("CLUSTER_SEED") {
-        let level = variable("CLUSTER_MESSAGES").map_or(Level::DEBUG, |_| Level::TRACE);
+    if let Some(seed) = env_number("CLUSTER_SEED") {
+        let level = env_number("CLUSTER_MESSAGES").map_or(Level::DEBUG, |_| Level::TRACE);
         let trace =
             tracing_subscriber::fmt().without_time().with_max_level(level).with_test_writer();
         let outcome = tracing::subscriber::with_default(trace.finish(), || run(seed, None, None));
         return assert_eq!(outcome.violation, None);
     }
-    let end = variable("CLUSTER_SECONDS").map(|it| Instant::now() + Duration::from_secs(it));
-    let count = variable("CLUSTER_SEEDS").unwrap_or_else(|| end.map_or(SEEDS, |_| 1 << 24));
+    let end = env_number("CLUSTER_SECONDS").map(|it| Instant::now() + Duration::from_secs(it));
+    let count = env_number("CLUSTER_SEEDS").unwrap_or_else(|| end.map_or(SEEDS, |_| 1 << 24));
     let (mut coverage, mut runs, mut events, mut failed) = (Coverage::new(), 0, 0, Vec::new());
     for seed in seed::seeds(count).take_while(|_| end.is_none_or(|end| Instant::now() < end)) {
         let outcome = run(seed, None, None);
@@ -78,20 +78,24 @@ fn clusters_keep_their_invariants() {
     }
     println!("{runs} seeds, {events} events. The seeds that reached each rare state:\n{coverage}");
     assert!(failed.is_empty(), "replay each with CLUSTER_SEED: {failed:?}");
-    assert!(runs < SEEDS_TO_COVER || coverage.missing().is_empty(), "{:?}", coverage.missing());
+    assert!(
+        runs < SEEDS_FOR_FULL_COVERAGE || coverage.missing().is_empty(),
+        "{:?}",
+        coverage.missing()
+    );
 }
 
 #[test]
 fn a_seed_is_deterministic() {
-    let once = || run(seed::seed(), Some(Workload::ExactlyOnce), None);
-    assert_eq!(once(), once());
+    let run_once = || run(seed::seed(), Some(Workload::ExactlyOnce), None);
+    assert_eq!(run_once(), run_once());
 }
 
 #[test]
 #[ignore = "takes half a minute: `.ci/run cluster_simulation` runs it"]
 fn each_rare_state_is_reached() {
     let mut coverage = Coverage::new();
-    let last = (0..SEEDS_TO_COVER).find(|seed| {
+    let last = (0..SEEDS_FOR_FULL_COVERAGE).find(|seed| {
         coverage.add(&run(*seed, None, None).coverage);
         coverage.missing().is_empty()
     });
@@ -101,9 +105,9 @@ fn each_rare_state_is_reached() {
 
 #[test]
 #[ignore = "takes half a minute: `.ci/run cluster_simulation` runs it"]
-fn each_planted_fault_is_found() {
+fn each_injected_bug_is_detected() {
     for (bug, workload, invariants) in BUGS {
-        let found = (0..SEEDS_TO_FIND).find_map(|seed| {
+        let found = (0..SEEDS_TO_DETECT_BUG).find_map(|seed| {
             let violation = run(seed, Some(workload), Some(bug)).violation?;
             invariants.contains(&violation.invariant).then_some((seed, violation.invariant))
         });

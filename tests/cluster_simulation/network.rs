@@ -3,7 +3,7 @@
 use crate::broker::Bug;
 use crate::checker::Checker;
 use crate::coverage::Coverage;
-use crate::plan::{Plan, REQUEST_TIMEOUT_MS, Rng};
+use crate::scenario::{REQUEST_TIMEOUT_MS, Rng, ScenarioConfig};
 use kafka_coordination::lifecycle::{Heartbeat, HeartbeatResponse, Registration};
 use kafka_coordination::partition::{AcceptedIsr, AlterPartitionRequest};
 use kafka_coordination::transaction::{ProducerKey, TransactionMarker};
@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 
 pub(crate) const FETCH_VERSION: i16 = 18;
 /// The wall time at which each run begins.
-pub(crate) const START: Timestamp = Timestamp::from_millis(1_700_000_000_000);
+pub(crate) const START_TIME: Timestamp = Timestamp::from_millis(1_700_000_000_000);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Node {
@@ -26,9 +26,9 @@ pub(crate) enum Node {
     FaultInjector,
 }
 
-/// A request's sender and correlation id.
+/// The destination of a response: the request's sender and correlation id.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Call {
+pub(crate) struct ReplyTo {
     pub(crate) from: Node,
     id: u64,
     /// When the request times out at the sender.
@@ -51,9 +51,9 @@ pub(crate) enum Request {
 
 #[derive(Clone, Debug)]
 pub(crate) enum TransactionRequest {
-    Init,
+    InitProducerId,
     AddPartitions { producer: ProducerKey, partitions: Vec<TopicPartition>, verify_only: bool },
-    End { producer: ProducerKey, commit: bool },
+    EndTxn { producer: ProducerKey, commit: bool },
 }
 
 #[derive(Clone, Debug)]
@@ -78,10 +78,11 @@ pub(crate) struct Member {
     pub(crate) epoch: i32,
 }
 
+/// The body of a successful response.
 #[derive(Debug)]
 pub(crate) enum Reply {
     Done,
-    Registered(i64),
+    BrokerEpoch(i64),
     Heartbeat(HeartbeatResponse),
     AlterPartition(Vec<(TopicIdPartition, Result<AcceptedIsr, ErrorCode>)>),
     Fetch(FetchResponse),
@@ -96,8 +97,8 @@ pub(crate) type Response = Result<Reply, ErrorCode>;
 
 #[derive(Debug)]
 pub(crate) enum Event {
-    Request(Call, Request),
-    /// A node uses the first response to a call, and ignores later ones.
+    Request(ReplyTo, Request),
+    /// A correlation id and its response. A node uses the first response, and ignores duplicates.
     Response(u64, Response),
     Timer,
     /// The metadata log has batches that a broker has not read.
@@ -106,7 +107,7 @@ pub(crate) enum Event {
 
 pub(crate) struct Context {
     pub(crate) now: Monotonic,
-    pub(crate) plan: Plan,
+    pub(crate) scenario: ScenarioConfig,
     pub(crate) bug: Option<Bug>,
     pub(crate) rng: Rng,
     pub(crate) checker: Checker,
@@ -116,23 +117,23 @@ pub(crate) struct Context {
     /// When each network partition between two nodes ends. The key has the smaller node first.
     pub(crate) network_partitions: BTreeMap<(Node, Node), Monotonic>,
     /// For each sender and receiver, the time until which their messages are delayed.
-    pub(crate) stalls: BTreeMap<(Node, Node), Monotonic>,
+    pub(crate) stalled_links: BTreeMap<(Node, Node), Monotonic>,
     events: BTreeMap<(Monotonic, u64), (Node, Box<Event>)>,
     counter: u64,
 }
 
 impl Context {
-    pub(crate) fn new(plan: Plan, bug: Option<Bug>, rng: Rng) -> Self {
+    pub(crate) fn new(scenario: ScenarioConfig, bug: Option<Bug>, rng: Rng) -> Self {
         Self {
             now: Monotonic::from_millis(0),
-            checker: Checker::new(plan.workload),
-            plan,
+            checker: Checker::new(scenario.workload),
+            scenario,
             bug,
             rng,
             coverage: Coverage::new(),
             metadata_log: Vec::new(),
             network_partitions: BTreeMap::new(),
-            stalls: BTreeMap::new(),
+            stalled_links: BTreeMap::new(),
             events: BTreeMap::new(),
             counter: 0,
         }
@@ -149,11 +150,11 @@ impl Context {
     }
 
     pub(crate) const fn has_faults(&self) -> bool {
-        self.now.as_millis() < self.plan.faults_end_ms
+        self.now.as_millis() < self.scenario.faults_end_ms
     }
 
     pub(crate) const fn time(&self) -> Timestamp {
-        START.saturating_add(self.now.as_millis())
+        START_TIME.saturating_add(self.now.as_millis())
     }
 
     /// Returns a random time within these bounds from now.
@@ -174,31 +175,31 @@ impl Context {
     }
 
     /// Sends a request, and returns its correlation id. The request may arrive after its timeout.
-    pub(crate) fn call(&mut self, from: Node, to: Node, request: Request) -> u64 {
+    pub(crate) fn send_request(&mut self, from: Node, to: Node, request: Request) -> u64 {
         let (id, deadline) = (self.unique_id(), self.now.saturating_add(REQUEST_TIMEOUT_MS));
         self.schedule(deadline, from, Event::Response(id, Err(ErrorCode::NetworkException)));
-        self.send(from, to, Event::Request(Call { from, id, deadline }, request));
+        self.send(from, to, Event::Request(ReplyTo { from, id, deadline }, request));
         id
     }
 
-    pub(crate) fn respond(&mut self, from: Node, call: Call, response: Response) {
-        self.send(from, call.from, Event::Response(call.id, response));
+    pub(crate) fn respond(&mut self, from: Node, reply_to: ReplyTo, response: Response) {
+        self.send(from, reply_to.from, Event::Response(reply_to.id, response));
     }
 
     fn send(&mut self, from: Node, to: Node, event: Event) {
-        let mut at = self.random_time(1, self.plan.latency_ms);
+        let mut at = self.random_time(1, self.scenario.latency_ms);
         if self.has_faults() {
             let partitioned_until = self.network_partitions.get(&(from.min(to), from.max(to)));
             if partitioned_until.is_some_and(|end| self.now < *end)
-                || self.rng.percent(self.plan.lost_percent)
+                || self.rng.percent(self.scenario.message_loss_percent)
             {
                 return;
             }
-            if self.rng.percent(self.plan.delayed_percent) {
+            if self.rng.percent(self.scenario.message_delay_percent) {
                 let max_ms = self.rng.pick(&[300, 650, 3_000]);
                 at = self.random_time(50, max_ms);
             }
-            at = self.stalls.get(&(from, to)).map_or(at, |end| at.max(*end));
+            at = self.stalled_links.get(&(from, to)).map_or(at, |end| at.max(*end));
         }
         self.schedule(at, to, event);
     }

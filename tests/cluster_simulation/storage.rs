@@ -1,6 +1,6 @@
 //! A broker's on-disk state for one partition.
 
-use crate::plan::Rng;
+use crate::scenario::Rng;
 use kafka_coordination::broker::{Checkpoint, LogStorage, PartitionLog, ReadRecords};
 use kafka_coordination::producer::RecordBatch;
 use kafka_coordination::{ErrorCode, LeaderEpochs};
@@ -27,13 +27,16 @@ pub(crate) fn first_value<'a>(batch: &RecordBatch<'a>) -> &'a [u8] {
 #[derive(Default)]
 pub(crate) struct Storage {
     pub(crate) batches: Vec<(BatchId, Vec<u8>)>,
+    /// The producer state snapshots, with the aborted transactions.
     pub(crate) checkpoints: Vec<Checkpoint>,
-    /// This field and the next two are the contents of Kafka's three checkpoint files.
+    /// This field and the next two are the contents of Kafka's checkpoint files:
+    /// `log-start-offset-checkpoint`, `replication-offset-checkpoint` and
+    /// `leader-epoch-checkpoint`.
     pub(crate) start_offset: i64,
     pub(crate) high_watermark: i64,
     pub(crate) epochs: LeaderEpochs,
-    pub(crate) is_full: bool,
-    /// The offset up to which the checker has found this log equal to the committed log.
+    pub(crate) is_disk_full: bool,
+    /// The offset up to which the invariant checker has found this log equal to the committed log.
     pub(crate) verified_offset: i64,
 }
 
@@ -78,7 +81,7 @@ impl Storage {
     }
 
     /// Stores the log start offset, and deletes the batches and checkpoints that precede the last
-    /// checkpoint at or below it.
+    /// checkpoint at or below that offset.
     pub(crate) fn set_start_offset(&mut self, start_offset: i64) {
         self.start_offset = start_offset;
         if let Some(first) = self.checkpoints.iter().rposition(|it| it.offset <= start_offset) {
@@ -88,14 +91,14 @@ impl Storage {
     }
 
     /// Drops a random number of batches at the end. The three checkpoint files stay unchanged.
-    pub(crate) fn lose_tail(&mut self, rng: &mut Rng) {
+    pub(crate) fn lose_unflushed_batches(&mut self, rng: &mut Rng) {
         let max_lost = rng.pick(&[2, 5, usize::MAX]).min(self.batches.len());
         let kept = self.batches.len() - rng.below(max_lost + 1);
         if let Some((first_lost, _)) = self.batches.get(kept) {
-            self.remove_from(first_lost.base_offset);
+            self.truncate_to(first_lost.base_offset);
         }
         if self.batches.last().is_none_or(|it| it.0.end_offset < self.start_offset) {
-            self.remove_from(0);
+            self.truncate_to(0);
             self.checkpoints.clear();
         }
     }
@@ -112,7 +115,7 @@ impl Storage {
         epochs
     }
 
-    pub(crate) fn remove_from(&mut self, offset: i64) {
+    pub(crate) fn truncate_to(&mut self, offset: i64) {
         self.batches.retain(|it| it.0.end_offset <= offset);
         self.checkpoints.retain(|it| it.offset <= offset);
         let end_offset = self.batches.last().map_or(0, |it| it.0.end_offset);
@@ -120,7 +123,7 @@ impl Storage {
     }
 
     const fn check_space(&self) -> Result<(), ErrorCode> {
-        if self.is_full { Err(ErrorCode::KafkaStorageError) } else { Ok(()) }
+        if self.is_disk_full { Err(ErrorCode::KafkaStorageError) } else { Ok(()) }
     }
 }
 
@@ -136,7 +139,7 @@ impl LogStorage for Storage {
 
     fn truncate(&mut self, end_offset: i64) -> Result<(), ErrorCode> {
         self.check_space()?;
-        self.remove_from(end_offset);
+        self.truncate_to(end_offset);
         Ok(())
     }
 

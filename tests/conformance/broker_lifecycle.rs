@@ -1,8 +1,8 @@
 //! A broker's lifecycle, and its messages to the controller.
 
-use crate::fields::{Fields, each_step_with_optional_expect, same};
-use crate::metadata_image::{ids, without_defaults};
-use crate::runner::{Outcome, Subject};
+use crate::fields::{Fields, check_eq, each_step_with_optional_expect};
+use crate::metadata_image::{directory_ids, without_defaults};
+use crate::runner::{Outcome, VectorSuite};
 use crate::transaction_records::{bytes_of, hex};
 use crate::value::{error_code, optional_string};
 use bytes::Bytes;
@@ -19,8 +19,8 @@ use kafka_protocol::messages::api_versions_response::ApiVersion;
 use serde_json::{Value, json};
 use std::net::IpAddr;
 
-pub(crate) const SUBJECT: Subject =
-    Subject { folder: "broker_lifecycle", documentation: &[], replay };
+pub(crate) const SUITE: VectorSuite =
+    VectorSuite { folder: "broker_lifecycle", excluded_files: &[], replay };
 
 fn replay(vector: &Fields<'_>) -> Result<Outcome, String> {
     match vector.string("kind")? {
@@ -32,18 +32,23 @@ fn replay(vector: &Fields<'_>) -> Result<Outcome, String> {
                 name: vector.string("principal")?,
                 is_token_authenticated: vector.boolean("token_authenticated")?,
             };
-            same("bytes", &vector.string("bytes")?, &hex(&principal.encode()).as_str())?;
+            check_eq("bytes", &vector.string("bytes")?, &hex(&principal.encode()).as_str())?;
         }
     }
-    Ok(if vector.find("known_window").is_some() { Outcome::Deviated } else { Outcome::AsKafka })
+    // `known_window` names a Kafka defect that the vector triggers.
+    Ok(if vector.find("known_window").is_some() {
+        Outcome::Deviated
+    } else {
+        Outcome::MatchesKafka
+    })
 }
 
 fn directory(value: &Value) -> Result<LogDirectoryId, String> {
     value.as_str().and_then(LogDirectoryId::parse).ok_or_else(|| format!("not an id: {value}"))
 }
 
-fn directories(of: &Fields<'_>, key: &str) -> Result<Vec<LogDirectoryId>, String> {
-    of.list(key)?.iter().map(directory).collect()
+fn directories(fields: &Fields<'_>, key: &str) -> Result<Vec<LogDirectoryId>, String> {
+    fields.list(key)?.iter().map(directory).collect()
 }
 
 fn registration() -> Registration {
@@ -53,23 +58,23 @@ fn registration() -> Registration {
 }
 
 fn scenario(scenario: &Fields<'_>) -> Result<(), String> {
-    let (given, steps) = (scenario.object("config")?, scenario.list("steps")?);
+    let (config_fields, steps) = (scenario.object("config")?, scenario.list("steps")?);
     let mut config = LifecycleConfig::new(registration());
-    config.heartbeat_interval_ms = given.integer("heartbeat_interval_ms")?;
-    config.registration_timeout_ms = given.integer("registration_timeout_ms")?;
+    config.heartbeat_interval_ms = config_fields.integer("heartbeat_interval_ms")?;
+    config.registration_timeout_ms = config_fields.integer("registration_timeout_ms")?;
     if let Some(timeout) = steps.iter().find_map(|step| step["timeout_ms"].as_u64()) {
         config.directory_failure_timeout_ms = timeout as u32;
     }
-    config.registration.directories = directories(&given, "directories")?;
+    config.registration.directories = directories(&config_fields, "directories")?;
     config.registration.previous_epoch =
-        Some(given.integer("previous_epoch")?).filter(|&it| it >= 0);
+        Some(config_fields.integer("previous_epoch")?).filter(|&it| it >= 0);
     let start = Monotonic::from_millis(steps[0]["now_ms"].as_i64().ok_or("no time")?);
     let mut lifecycle = BrokerLifecycle::start(config, start).map_err(|error| error.to_string())?;
     lifecycle.published(-1, 33);
     let (mut request, mut epoch) = (RequestId(u64::MAX), None);
     each_step_with_optional_expect(scenario, |op, step, _| {
         let now = Monotonic::from_millis(step.integer("now_ms")?);
-        run(&mut lifecycle, op, step, request, now)?;
+        run_operation(&mut lifecycle, op, step, request, now)?;
         lifecycle.handle_timeout(now);
         let mut actual = json!({});
         while let Some(effect) = lifecycle.poll_effect() {
@@ -78,7 +83,7 @@ fn scenario(scenario: &Fields<'_>) -> Result<(), String> {
                     request = id;
                     let it = lifecycle.registration();
                     let (epoch, directories) =
-                        (it.previous_epoch.unwrap_or(-1), ids(&it.directories));
+                        (it.previous_epoch.unwrap_or(-1), directory_ids(&it.directories));
                     (
                         "sent",
                         json!({"request": "registration", "previous_epoch": epoch, "directories": directories}),
@@ -98,18 +103,23 @@ fn scenario(scenario: &Fields<'_>) -> Result<(), String> {
         if std::mem::replace(&mut epoch, lifecycle.epoch()) != lifecycle.epoch() {
             actual["broker_epoch"] = json!(epoch);
         }
-        let better = step.find("better");
+        // `better` has the expected outputs once Kafka's defect is fixed.
+        let expect_fixed = step.find("better");
         for key in ["state", "broker_epoch", "sent", "halt"] {
-            let of_kafka = step.find(key);
+            let kafka_value = step.find(key);
             if actual["state"] != "SHUTTING_DOWN" || !matches!(key, "sent" | "halt") {
-                same(key, &better.map_or(of_kafka, |better| better.get(key)), &actual.get(key))?;
+                check_eq(
+                    key,
+                    &expect_fixed.map_or(kafka_value, |expect_fixed| expect_fixed.get(key)),
+                    &actual.get(key),
+                )?;
             }
         }
         Ok(())
     })
 }
 
-fn run(
+fn run_operation(
     lifecycle: &mut BrokerLifecycle,
     op: &str,
     step: &Fields<'_>,
@@ -154,14 +164,14 @@ fn run(
     Ok(())
 }
 
-fn heartbeat_value(it: &Heartbeat) -> Value {
+fn heartbeat_value(heartbeat: &Heartbeat) -> Value {
     let mut sent = without_defaults(json!({
-        "request": "heartbeat", "epoch": it.broker_epoch, "offset": it.metadata_offset,
-        "want_fence": it.want_fence, "want_shut_down": it.want_shut_down,
-        "offline": ids(&it.offline_directories),
+        "request": "heartbeat", "epoch": heartbeat.broker_epoch, "offset": heartbeat.metadata_offset,
+        "want_fence": heartbeat.want_fence, "want_shut_down": heartbeat.want_shut_down,
+        "offline": directory_ids(&heartbeat.offline_directories),
     }));
-    if let Some(cordoned) = &it.cordoned_directories {
-        sent["cordoned"] = ids(cordoned);
+    if let Some(cordoned) = &heartbeat.cordoned_directories {
+        sent["cordoned"] = directory_ids(cordoned);
     }
     sent
 }
@@ -182,35 +192,35 @@ fn body<T>(call: Result<Call<T>, WireError>) -> Result<Vec<u8>, String> {
 }
 
 /// Decodes the body of the response to a connection's first request.
-fn decoded<T>(call: Result<Call<T>, WireError>, body: &[u8]) -> Result<T, String> {
+fn decode_response<T>(call: Result<Call<T>, WireError>, body: &[u8]) -> Result<T, String> {
     let response = Bytes::from([&[0, 0, 0, 1, 0], body].concat());
     call.and_then(|call| call.decode(&response)).map_err(|error| error.to_string())
 }
 
 fn message(vector: &Fields<'_>) -> Result<(), String> {
-    let (version, it) = (vector.integer("version")?, vector.object("fields")?);
+    let (version, fields) = (vector.integer("version")?, vector.object("fields")?);
     let bytes = bytes_of(vector.string("bytes")?)?;
     let mut connection = ControllerConnection::new("");
     let apis =
         [58, 62, 63].map(|key| ApiVersion::default().with_api_key(key).with_max_version(version));
     connection.set_versions(ApiVersionsResponse::default().with_api_keys(apis.into()));
     let error =
-        it.integer("error_code").ok().and_then(ErrorCode::from_code).filter(|it| !it.is_none());
-    let data = |key| bytes_of(it.string(key)?).map(Bytes::from);
+        fields.integer("error_code").ok().and_then(ErrorCode::from_code).filter(|it| !it.is_none());
+    let data = |key| bytes_of(fields.string(key)?).map(Bytes::from);
     match vector.string("message")? {
         "BrokerRegistrationRequest" => {
-            same("bytes", &bytes, &body(connection.register(&registration_of(&it)?))?)
+            check_eq("bytes", &bytes, &body(connection.register(&registration_of(&fields)?))?)
         }
         "BrokerHeartbeatRequest" => {
             let mut heartbeat = Heartbeat::default();
-            heartbeat.broker_id = it.integer("broker_id")?;
-            heartbeat.broker_epoch = it.integer("broker_epoch")?;
-            heartbeat.metadata_offset = it.integer("current_metadata_offset")?;
-            heartbeat.want_fence = it.boolean("want_fence")?;
-            heartbeat.want_shut_down = it.boolean("want_shut_down")?;
-            heartbeat.offline_directories = directories(&it, "offline_log_dirs")?;
-            heartbeat.cordoned_directories = directories(&it, "cordoned_log_dirs").ok();
-            same("bytes", &bytes, &body(connection.heartbeat(&heartbeat))?)
+            heartbeat.broker_id = fields.integer("broker_id")?;
+            heartbeat.broker_epoch = fields.integer("broker_epoch")?;
+            heartbeat.metadata_offset = fields.integer("current_metadata_offset")?;
+            heartbeat.want_fence = fields.boolean("want_fence")?;
+            heartbeat.want_shut_down = fields.boolean("want_shut_down")?;
+            heartbeat.offline_directories = directories(&fields, "offline_log_dirs")?;
+            heartbeat.cordoned_directories = directories(&fields, "cordoned_log_dirs").ok();
+            check_eq("bytes", &bytes, &body(connection.heartbeat(&heartbeat))?)
         }
         "EnvelopeRequest" => {
             let address = data("client_host_address")?;
@@ -219,20 +229,24 @@ fn message(vector: &Fields<'_>) -> Result<(), String> {
             let client = client.map_err(|error| error.to_string())?;
             let call =
                 connection.forward(data("request_data")?, data("request_principal")?, client);
-            same("bytes", &bytes, &body(call)?)
+            check_eq("bytes", &bytes, &body(call)?)
         }
         "BrokerRegistrationResponse" => {
-            let expected = error.map_or(Ok(it.integer("broker_epoch")?), Err);
-            same("result", &expected, &decoded(connection.register(&registration()), &bytes)?)
+            let expected = error.map_or(Ok(fields.integer("broker_epoch")?), Err);
+            check_eq(
+                "result",
+                &expected,
+                &decode_response(connection.register(&registration()), &bytes)?,
+            )
         }
         "BrokerHeartbeatResponse" => {
             let [a, b, c] =
-                ["is_caught_up", "is_fenced", "should_shut_down"].map(|key| it.boolean(key));
+                ["is_caught_up", "is_fenced", "should_shut_down"].map(|key| fields.boolean(key));
             let expected = error.map_or(Ok(HeartbeatResponse::new(a?, b?, c?)), Err);
-            same(
+            check_eq(
                 "result",
                 &expected,
-                &decoded(connection.heartbeat(&Heartbeat::default()), &bytes)?,
+                &decode_response(connection.heartbeat(&Heartbeat::default()), &bytes)?,
             )
         }
         "EnvelopeResponse" => {
@@ -243,39 +257,43 @@ fn message(vector: &Fields<'_>) -> Result<(), String> {
                 Some(error) => Forwarded::Failed(error),
             };
             let call = connection.forward(Bytes::new(), Bytes::new(), [127, 0, 0, 1].into());
-            same("result", &expected, &decoded(call, &bytes)?)
+            check_eq("result", &expected, &decode_response(call, &bytes)?)
         }
         other => Err(format!("unknown message {other}")),
     }
 }
 
-fn registration_of(it: &Fields<'_>) -> Result<Registration, String> {
+fn registration_of(fields: &Fields<'_>) -> Result<Registration, String> {
     let mut registration = Registration::new(
-        it.integer("broker_id")?,
-        it.string("cluster_id")?,
+        fields.integer("broker_id")?,
+        fields.string("cluster_id")?,
         &mut SeededRandom::new(1),
     );
-    registration.incarnation_id = directory(it.value("incarnation_id")?)?.into();
-    for listener in it.list("listeners")? {
-        let it = Fields::of(listener)?;
+    registration.incarnation_id = directory(fields.value("incarnation_id")?)?.into();
+    for listener in fields.list("listeners")? {
+        let fields = Fields::of(listener)?;
         let protocol =
-            SecurityProtocol::from_id(it.integer("security_protocol")?).ok_or("no protocol")?;
+            SecurityProtocol::from_id(fields.integer("security_protocol")?).ok_or("no protocol")?;
         let listener = AdvertisedListener::new(
-            it.string("name")?,
-            it.string("host")?,
-            it.integer("port")?,
+            fields.string("name")?,
+            fields.string("host")?,
+            fields.integer("port")?,
             protocol,
         );
         registration.listeners.push(listener);
     }
     registration.features.clear();
-    for feature in it.list("features")? {
-        let it = Fields::of(feature)?;
-        let levels = it.integer("min_supported_version")?..=it.integer("max_supported_version")?;
-        registration.features.push(SupportedFeature { name: it.string("name")?.into(), levels });
+    for feature in fields.list("features")? {
+        let fields = Fields::of(feature)?;
+        let levels =
+            fields.integer("min_supported_version")?..=fields.integer("max_supported_version")?;
+        registration
+            .features
+            .push(SupportedFeature { name: fields.string("name")?.into(), levels });
     }
-    registration.rack = optional_string(it.value("rack")?)?.map(Into::into);
-    registration.directories = directories(it, "log_dirs")?;
-    registration.previous_epoch = Some(it.integer("previous_broker_epoch")?).filter(|&it| it >= 0);
+    registration.rack = optional_string(fields.value("rack")?)?.map(Into::into);
+    registration.directories = directories(fields, "log_dirs")?;
+    registration.previous_epoch =
+        Some(fields.integer("previous_broker_epoch")?).filter(|&it| it >= 0);
     Ok(registration)
 }

@@ -1,7 +1,7 @@
 //! The client side of a fetch session: Kafka's `FetchSessionHandler`.
 
-use crate::fields::{Fields, each_step, integer, same};
-use crate::runner::{Outcome, Subject};
+use crate::fields::{Fields, check_eq, each_step, integer};
+use crate::runner::{Outcome, VectorSuite};
 use crate::value::{TopicIds, columns, error_code, optional_string, params};
 use kafka_coordination::TopicId;
 use kafka_coordination::fetch::{
@@ -11,14 +11,14 @@ use kafka_coordination::fetch::{
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// Vectors of the fetcher's side.
-pub(crate) const SUBJECT: Subject =
-    Subject { folder: "fetch_session_handler", documentation: &[], replay };
+/// Test vectors of the client side of fetch sessions.
+pub(crate) const SUITE: VectorSuite =
+    VectorSuite { folder: "fetch_session_handler", excluded_files: &[], replay };
 
 const HASH_SEED: u64 = 1;
 
 /// A topic id, a topic's name and a partition.
-type Identity = (TopicId, String, i32);
+type PartitionId = (TopicId, String, i32);
 
 fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let ids = TopicIds::of(scenario)?;
@@ -26,25 +26,25 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     each_step(scenario, |op, step, expect| match op {
         "build" => build(&mut session, &ids, step, expect),
         "response" => {
-            let processable = respond(&mut session, &ids, step)?;
-            same("processable", &expect.boolean("processable")?, &processable)?;
-            same_next(&session, expect)
+            let processable = handle_response(&mut session, &ids, step)?;
+            check_eq("processable", &expect.boolean("processable")?, &processable)?;
+            check_next_metadata(&session, expect)
         }
         "handle_error" => {
             session.handle_error();
-            same_next(&session, expect)
+            check_next_metadata(&session, expect)
         }
         "notify_close" => {
             session.notify_close();
-            same_next(&session, expect)
+            check_next_metadata(&session, expect)
         }
         "set_next" => {
-            session = with_next(&session, metadata(step, "session_id", "session_epoch")?)?;
-            same_next(&session, expect)
+            session = with_next_metadata(&session, metadata(step, "session_id", "session_epoch")?)?;
+            check_next_metadata(&session, expect)
         }
         _ => Err(format!("unknown op {op}")),
     })?;
-    Ok(Outcome::AsKafka)
+    Ok(Outcome::MatchesKafka)
 }
 
 fn build(
@@ -53,48 +53,49 @@ fn build(
     step: &Fields<'_>,
     expect: &Fields<'_>,
 ) -> Result<(), String> {
-    let mut partition_request = session.wish();
+    let mut builder = session.wish();
     for tuple in step.list("add")? {
-        let ((id, name, partition), params) = parameters(ids, tuple)?;
-        partition_request.add(id, &name, &PartitionRequest { partition, params });
+        let ((id, name, partition), params) = partition_with_params(ids, tuple)?;
+        builder.add(id, &name, &PartitionRequest { partition, params });
     }
-    let plan = partition_request.build();
+    let request_data = builder.build();
 
     let expected = metadata(expect, "session_id", "session_epoch")?;
-    same("metadata", &expected, &plan.metadata())?;
-    let expected = read_list(expect, "to_send", |tuple| parameters(ids, tuple))?;
-    let actual: Vec<_> = plan.to_send().map(|sent| (identity_of(&sent), sent.params)).collect();
-    same("to_send", &expected, &actual)?;
-    let expected = read_list(expect, "to_forget", |tuple| identity(ids, tuple))?;
-    let actual: Vec<_> = plan.to_forget().map(identity_of_forgotten).collect();
-    same("to_forget", &expected, &actual)?;
-    let expected = read_list(expect, "to_replace", |tuple| identity(ids, tuple))?;
-    let actual: Vec<_> = plan.to_replace().map(identity_of_forgotten).collect();
-    same("to_replace", &expected, &actual)?;
+    check_eq("metadata", &expected, &request_data.metadata())?;
+    let expected = read_list(expect, "to_send", |tuple| partition_with_params(ids, tuple))?;
+    let actual: Vec<_> =
+        request_data.to_send().map(|sent| (partition_id_of(&sent), sent.params)).collect();
+    check_eq("to_send", &expected, &actual)?;
+    let expected = read_list(expect, "to_forget", |tuple| partition_id(ids, tuple))?;
+    let actual: Vec<_> = request_data.to_forget().map(partition_id_of_forgotten).collect();
+    check_eq("to_forget", &expected, &actual)?;
+    let expected = read_list(expect, "to_replace", |tuple| partition_id(ids, tuple))?;
+    let actual: Vec<_> = request_data.to_replace().map(partition_id_of_forgotten).collect();
+    check_eq("to_replace", &expected, &actual)?;
     let expected = read_list(expect, "session_partitions", topic_partition)?;
-    let all = plan.partitions();
-    let actual: Vec<_> = all.map(|held| (held.topic.to_string(), held.partition)).collect();
-    same("session_partitions", &expected, &actual)?;
+    let all = request_data.partitions();
+    let actual: Vec<_> = all.map(|cached| (cached.topic.to_string(), cached.partition)).collect();
+    check_eq("session_partitions", &expected, &actual)?;
     let expected = expect.boolean("can_use_topic_ids")?;
-    same("can_use_topic_ids", &expected, &plan.can_use_topic_ids())?;
+    check_eq("can_use_topic_ids", &expected, &request_data.can_use_topic_ids())?;
 
     let mut expected = BTreeMap::new();
     for (alias, name) in expect.object("session_topic_names")?.entries() {
         expected
             .insert(ids.by_alias(alias)?, optional_string(name)?.unwrap_or_default().to_owned());
     }
-    let listed: Vec<_> = plan.topic_names().collect();
+    let listed: Vec<_> = request_data.topic_names().collect();
     let actual: BTreeMap<_, _> = listed.iter().map(|(id, name)| (*id, name.to_string())).collect();
-    same("session_topic_names", &expected, &actual)?;
-    same("number of session_topic_names", &expected.len(), &listed.len())
+    check_eq("session_topic_names", &expected, &actual)?;
+    check_eq("number of session_topic_names", &expected.len(), &listed.len())
 }
 
-fn respond(
+fn handle_response(
     session: &mut FetcherSession,
     ids: &TopicIds<'_>,
     step: &Fields<'_>,
 ) -> Result<bool, String> {
-    let head = ResponseHead {
+    let header = ResponseHead {
         version: step.integer("version")?,
         error: error_code(step.string("error")?)?,
         session_id: step.integer("session_id")?,
@@ -109,19 +110,22 @@ fn respond(
             partitions: partitions.iter().map(integer).collect::<Result<Vec<i32>, String>>()?,
         })
     })?;
-    Ok(session.handle_response(head, topics).is_processable())
+    Ok(session.handle_response(header, topics).is_processable())
 }
 
 /// Returns a copy of the session that uses `next` as the `FetchMetadata` of its next request.
-fn with_next(session: &FetcherSession, next: FetchMetadata) -> Result<FetcherSession, String> {
+fn with_next_metadata(
+    session: &FetcherSession,
+    next: FetchMetadata,
+) -> Result<FetcherSession, String> {
     let restored =
         FetcherSession::restore(HASH_SEED, next, session.partitions(), session.topic_names());
     restored.map_err(|error| error.to_string())
 }
 
-fn same_next(session: &FetcherSession, expect: &Fields<'_>) -> Result<(), String> {
+fn check_next_metadata(session: &FetcherSession, expect: &Fields<'_>) -> Result<(), String> {
     let expected = metadata(expect, "next_session_id", "next_session_epoch")?;
-    same("next metadata", &expected, &session.next_metadata())
+    check_eq("next metadata", &expected, &session.next_metadata())
 }
 
 fn metadata(fields: &Fields<'_>, session_id: &str, epoch: &str) -> Result<FetchMetadata, String> {
@@ -136,23 +140,26 @@ fn read_list<'a, T>(
     fields.list(key)?.iter().map(read).collect()
 }
 
-fn parameters(ids: &TopicIds<'_>, tuple: &Value) -> Result<(Identity, FetchParams), String> {
+fn partition_with_params(
+    ids: &TopicIds<'_>,
+    tuple: &Value,
+) -> Result<(PartitionId, FetchParams), String> {
     let columns = columns::<8>(tuple)?;
     let [id, topic, partition, ..] = columns;
-    Ok((identity_from(ids, id, topic, partition)?, params(columns)?))
+    Ok((partition_id_from(ids, id, topic, partition)?, params(columns)?))
 }
 
-fn identity(ids: &TopicIds<'_>, tuple: &Value) -> Result<Identity, String> {
+fn partition_id(ids: &TopicIds<'_>, tuple: &Value) -> Result<PartitionId, String> {
     let [id, topic, partition] = columns(tuple)?;
-    identity_from(ids, id, topic, partition)
+    partition_id_from(ids, id, topic, partition)
 }
 
-fn identity_from(
+fn partition_id_from(
     ids: &TopicIds<'_>,
     id: &Value,
     topic: &Value,
     partition: &Value,
-) -> Result<Identity, String> {
+) -> Result<PartitionId, String> {
     let name = optional_string(topic)?.ok_or("a topic without a name")?;
     Ok((ids.id(id)?, name.to_owned(), integer(partition)?))
 }
@@ -163,10 +170,10 @@ fn topic_partition(tuple: &Value) -> Result<(String, i32), String> {
     Ok((name.to_owned(), integer(partition)?))
 }
 
-fn identity_of(held: &SessionPartition<'_>) -> Identity {
-    (held.id, held.topic.to_string(), held.partition)
+fn partition_id_of(cached: &SessionPartition<'_>) -> PartitionId {
+    (cached.id, cached.topic.to_string(), cached.partition)
 }
 
-fn identity_of_forgotten(dropped: ForgottenPartition<'_>) -> Identity {
-    (dropped.id, dropped.topic.to_string(), dropped.partition)
+fn partition_id_of_forgotten(forgotten: ForgottenPartition<'_>) -> PartitionId {
+    (forgotten.id, forgotten.topic.to_string(), forgotten.partition)
 }

@@ -1,8 +1,8 @@
 //! The broker side of a fetch session: Kafka's `FetchManager`, `FetchSessionCache` and
 //! `FetchContext`.
 
-use crate::fields::{Fields, each_step, integer, same};
-use crate::runner::{Outcome, Subject};
+use crate::fields::{Fields, check_eq, each_step, integer};
+use crate::runner::{Outcome, VectorSuite};
 use crate::value::{TopicIds, columns, optional_string, params};
 use kafka_coordination::fetch::{
     CacheConfig, CacheState, ChangeTracking, ContextKind, FetchCache, FetchContext, FetchMetadata,
@@ -14,17 +14,17 @@ use rand_pcg::Pcg64Mcg;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// Vectors of the broker's side.
-pub(crate) const SUBJECT: Subject =
-    Subject { folder: "fetch_sessions", documentation: &[], replay };
+/// Test vectors of the broker side of fetch sessions.
+pub(crate) const SUITE: VectorSuite =
+    VectorSuite { folder: "fetch_sessions", excluded_files: &[], replay };
 
 /// The maximum number of seeds to try until the session ids are in the scenario's `id_order`.
-const SEEDS: u64 = 10_000;
+const MAX_SEEDS: u64 = 10_000;
 
 fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let order = scenario.value("id_order")?.as_array();
     let order: Vec<&str> = order.into_iter().flatten().filter_map(Value::as_str).collect();
-    for seed in 0..SEEDS {
+    for seed in 0..MAX_SEEDS {
         for tracking in [ChangeTracking::Off, ChangeTracking::On] {
             let mut replay = Replay::new(scenario, seed, tracking)?;
             let result = each_step(scenario, |op, step, expect| replay.step(op, step, expect));
@@ -38,18 +38,19 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
             }
         }
     }
-    Err(format!("no seed below {SEEDS} gives ids in the order {order:?}"))
+    Err(format!("no seed below {MAX_SEEDS} gives ids in the order {order:?}"))
 }
 
 /// A partition with its topic's id and name.
-type Identity = (TopicId, Option<String>, i32);
+type PartitionId = (TopicId, Option<String>, i32);
 
-/// The expected session: epoch, last use, and partitions with their last reported values.
+/// The expected session: its epoch, its last use time, and its partitions, each with the last high
+/// watermark and log start offset that were sent.
 #[derive(Clone, Debug, PartialEq)]
 struct ExpectedSession {
     epoch: i32,
     last_used_ms: i64,
-    partitions: Vec<(Identity, i64, i64)>,
+    partitions: Vec<(PartitionId, i64, i64)>,
 }
 
 struct Replay<'a> {
@@ -58,11 +59,11 @@ struct Replay<'a> {
     topic_ids: TopicIds<'a>,
     session_id_range: i32,
     /// The id of each session so far, by its label in the scenario.
-    labels: BTreeMap<String, i32>,
+    session_ids_by_label: BTreeMap<String, i32>,
     contexts: BTreeMap<String, FetchContext>,
     /// The expected cache: counts of sessions, partitions and evictions, and the live sessions.
     totals: (u64, u64, u64),
-    live: BTreeMap<String, ExpectedSession>,
+    live_sessions: BTreeMap<String, ExpectedSession>,
     outcome: Outcome,
 }
 
@@ -81,27 +82,27 @@ impl<'a> Replay<'a> {
             .with_hash_seed(seed)
             .with_change_tracking(tracking);
         config.integer::<i64>("eviction_ms")?;
-        config.all_read()?;
+        config.check_all_read()?;
         Ok(Self {
             cache: FetchCache::new(cache),
             random: Pcg64Mcg::new(u128::from(seed) << 64 | 0xda3e_39cb_94b9_5bdb),
             topic_ids: TopicIds::of(scenario)?,
             session_id_range,
-            labels: BTreeMap::new(),
+            session_ids_by_label: BTreeMap::new(),
             contexts: BTreeMap::new(),
             totals: (0, 0, 0),
-            live: BTreeMap::new(),
-            outcome: Outcome::AsKafka,
+            live_sessions: BTreeMap::new(),
+            outcome: Outcome::MatchesKafka,
         })
     }
 
     fn id_of(&self, label: &str) -> Option<i32> {
-        self.labels.get(label).copied()
+        self.session_ids_by_label.get(label).copied()
     }
 
     fn step(&mut self, op: &str, step: &Fields<'_>, expect: &Fields<'_>) -> Result<(), String> {
         if let Some(deviation) = step.find("deviation") {
-            same("deviation", &"SESSION_ID_OUT_OF_RANGE", &deviation.as_str().unwrap_or(""))?;
+            check_eq("deviation", &"SESSION_ID_OUT_OF_RANGE", &deviation.as_str().unwrap_or(""))?;
             self.outcome = Outcome::Deviated;
         }
         let now = || step.integer("now").map(Monotonic::from_millis);
@@ -151,12 +152,12 @@ impl<'a> Replay<'a> {
         let version = step.integer("version")?;
         let requested = step.list("partitions")?.iter().map(|tuple| {
             let tuple = columns::<8>(tuple)?;
-            let (id, name, partition) = self.identity(&tuple[..3])?;
+            let (id, name, partition) = self.partition_id(&tuple[..3])?;
             Ok((id, name, PartitionRequest { partition, params: params(tuple)? }))
         });
         let requested = requested.collect::<Result<Vec<_>, String>>()?;
         let forgotten =
-            step.list("forgotten")?.iter().map(|tuple| self.identity(columns::<3>(tuple)?));
+            step.list("forgotten")?.iter().map(|tuple| self.partition_id(columns::<3>(tuple)?));
         let forgotten = forgotten.collect::<Result<Vec<_>, String>>()?;
         let names = step.object("topic_names")?;
         let names = names.entries().map(|(alias, name)| {
@@ -206,26 +207,28 @@ impl<'a> Replay<'a> {
             ContextKind::Error => "error",
             _ => "?",
         };
-        same("context", &expect.string("context")?, &kind)?;
-        same("error", &expect.string("error")?, &context.error().name())?;
+        check_eq("context", &expect.string("context")?, &kind)?;
+        check_eq("error", &expect.string("error")?, &context.error().name())?;
         let expected = expect.list("enumerated")?.iter().map(|tuple| {
             let tuple = columns::<8>(tuple)?;
-            Ok((self.identity(&tuple[..3])?, params(tuple)?))
+            Ok((self.partition_id(&tuple[..3])?, params(tuple)?))
         });
-        let expected: Vec<(Identity, FetchParams)> = expected.collect::<Result<_, String>>()?;
+        let expected: Vec<(PartitionId, FetchParams)> = expected.collect::<Result<_, String>>()?;
         // The vectors do not mark changed partitions, so mark all of them for every request.
         self.cache.mark_all();
         let visited = self.cache.visit(&context).map(|it| {
             let topic = it.topic.map(|name| name.as_str().to_owned());
             ((it.topic_id, topic, it.partition), it.params)
         });
-        same("enumerated", &expected, &visited.collect())?;
-        same("partition count", &expected.len(), &context.partition_count())?;
+        check_eq("enumerated", &expected, &visited.collect())?;
+        check_eq("partition count", &expected.len(), &context.partition_count())?;
         Ok(context)
     }
 
-    fn identity(&self, tuple: &[Value]) -> Result<Identity, String> {
-        let [id, name, partition] = tuple else { return Err(String::from("not an identity")) };
+    fn partition_id(&self, tuple: &[Value]) -> Result<PartitionId, String> {
+        let [id, name, partition] = tuple else {
+            return Err(String::from("not a topic id, name and partition"));
+        };
         Ok((self.topic_ids.id(id)?, optional_string(name)?.map(str::to_owned), integer(partition)?))
     }
 
@@ -236,59 +239,68 @@ impl<'a> Replay<'a> {
         expect: &Fields<'_>,
         now: Monotonic,
     ) -> Result<(), String> {
-        let mut identities = Vec::new();
+        let mut partition_ids = Vec::new();
         let mut reads = Vec::new();
         for tuple in step.list("reads")? {
             let tuple = columns::<9>(tuple)?;
-            let (id, name, partition) = self.identity(&tuple[..3])?;
+            let (id, name, partition) = self.partition_id(&tuple[..3])?;
             let name_or_none = name.as_deref().unwrap_or_default();
             let slot = self.cache.slots(&context).find(id, name_or_none, partition);
             // A partition that was not enumerated has no slot, so it cannot be reported.
             let Some(slot) = slot else { continue };
-            identities.push((id, name, partition));
+            partition_ids.push((id, name, partition));
             let (high_watermark, log_start) = (integer(&tuple[4])?, integer(&tuple[6])?);
             let error = tuple[3].as_str().and_then(|name| name.parse::<ErrorCode>().ok());
             let read = PartitionRead::new(slot, high_watermark, log_start)
                 .with_error(error.ok_or("unknown error")?)
                 .with_records(integer(&tuple[7])?);
-            reads.push(with_extra(read, &tuple[8])?);
+            reads.push(with_optional_fields(read, &tuple[8])?);
         }
         let size = self.cache.response_size(&context, &reads);
-        same("response size", &expect.integer::<i64>("response_size")?.cast_unsigned(), &size)?;
+        check_eq("response size", &expect.integer::<i64>("response_size")?.cast_unsigned(), &size)?;
         let result = match step.integer("throttle_time_ms")? {
             0 => self.cache.finish(context, &mut reads, &mut self.random, now),
             throttle => self.cache.throttle(context, throttle),
         };
         let response = expect.object("response")?;
-        same("response error", &response.string("error")?, &result.error.name())?;
+        check_eq("response error", &response.string("error")?, &result.error.name())?;
         let throttle: i32 = response.integer("throttle_time_ms")?;
-        same("throttle time", &throttle, &result.throttle_time_ms)?;
+        check_eq("throttle time", &throttle, &result.throttle_time_ms)?;
         let session = match response.value("session")? {
-            Value::String(label) => *self.labels.entry(label.clone()).or_insert(result.session_id),
+            Value::String(label) => {
+                *self.session_ids_by_label.entry(label.clone()).or_insert(result.session_id)
+            }
             number => integer(number)?,
         };
-        same("response session", &session, &result.session_id)?;
+        check_eq("response session", &session, &result.session_id)?;
         let expected = response.list("partitions")?.iter();
-        let expected = expected.map(|tuple| self.identity(columns::<3>(tuple)?));
-        let expected: Vec<Identity> = expected.collect::<Result<_, String>>()?;
-        let included = reads.iter().zip(identities).filter(|(read, _)| read.is_included());
-        same("response partitions", &expected, &included.map(|(_, identity)| identity).collect())?;
-        response.all_read()
+        let expected = expected.map(|tuple| self.partition_id(columns::<3>(tuple)?));
+        let expected: Vec<PartitionId> = expected.collect::<Result<_, String>>()?;
+        let included = reads.iter().zip(partition_ids).filter(|(read, _)| read.is_included());
+        check_eq(
+            "response partitions",
+            &expected,
+            &included.map(|(_, partition_id)| partition_id).collect(),
+        )?;
+        response.check_all_read()
     }
 
     fn compare_state(&mut self, state: &Value) -> Result<(), String> {
         let actual = self.cache.export();
         let rebuilt = self.reimport(&actual)?;
-        same("state after leaving and entering", &actual, &rebuilt)?;
+        check_eq("state after import and export", &actual, &rebuilt)?;
         if !state.is_null() {
             let state = Fields::of(state)?;
             self.update_expected_state(&state, &actual)?;
-            state.all_read()?;
+            state.check_all_read()?;
         }
-        let counted = self.cache.stats();
-        let counted = (counted.sessions, counted.partitions, counted.evictions());
-        same("totals", &self.totals, &counted)?;
-        let label_of = |id| self.labels.iter().find(|&(_, it)| *it == id).map(|(label, _)| label);
+        let actual_totals = self.cache.stats();
+        let actual_totals =
+            (actual_totals.sessions, actual_totals.partitions, actual_totals.evictions());
+        check_eq("totals", &self.totals, &actual_totals)?;
+        let label_of = |id| {
+            self.session_ids_by_label.iter().find(|&(_, it)| *it == id).map(|(label, _)| label)
+        };
         let details: BTreeMap<String, ExpectedSession> = actual
             .sessions
             .iter()
@@ -297,7 +309,7 @@ impl<'a> Replay<'a> {
                 (label, session_details(session))
             })
             .collect();
-        same("sessions", &self.live, &details)
+        check_eq("sessions", &self.live_sessions, &details)
     }
 
     /// Imports `state` into a new cache and exports it again.
@@ -318,18 +330,19 @@ impl<'a> Replay<'a> {
     ) -> Result<(), String> {
         self.totals =
             (state.integer("sessions")?, state.integer("partitions")?, state.integer("evictions")?);
-        let live: Vec<&str> = state.list("live")?.iter().filter_map(Value::as_str).collect();
-        self.live.retain(|label, _| live.contains(&label.as_str()));
+        let live_sessions: Vec<&str> =
+            state.list("live")?.iter().filter_map(Value::as_str).collect();
+        self.live_sessions.retain(|label, _| live_sessions.contains(&label.as_str()));
         for tuple in state.list("created")? {
             let [label, shard, is_privileged, uses_topic_ids] = columns::<4>(tuple)?;
             let id = label.as_str().and_then(|label| self.id_of(label));
             let session = actual.sessions.iter().find(|session| Some(session.id) == id);
             let session = session.ok_or_else(|| format!("{label} was not created"))?;
             let shard: i32 = integer(shard)?;
-            same("shard", &shard, &(session.id / self.session_id_range))?;
+            check_eq("shard", &shard, &(session.id / self.session_id_range))?;
             let is_follower = session.fetcher == FetcherKind::Follower;
-            same("privileged", &is_privileged.as_bool(), &Some(is_follower))?;
-            same("uses topic ids", &uses_topic_ids.as_bool(), &Some(session.uses_topic_ids))?;
+            check_eq("privileged", &is_privileged.as_bool(), &Some(is_follower))?;
+            check_eq("uses topic ids", &uses_topic_ids.as_bool(), &Some(session.uses_topic_ids))?;
         }
         for tuple in state.list("changed")? {
             let [label, epoch, size, last_used_ms, partitions] = columns::<5>(tuple)?;
@@ -338,16 +351,25 @@ impl<'a> Replay<'a> {
                 Value::Array(list) => {
                     let list = list.iter().map(|tuple| {
                         let tuple = columns::<5>(tuple)?;
-                        let identity = self.identity(&tuple[..3])?;
-                        Ok((identity, integer(&tuple[3])?, integer(&tuple[4])?))
+                        let partition_id = self.partition_id(&tuple[..3])?;
+                        Ok((partition_id, integer(&tuple[3])?, integer(&tuple[4])?))
                     });
                     list.collect::<Result<Vec<_>, String>>()?
                 }
-                _ => self.live.get(label).map(|it| it.partitions.clone()).unwrap_or_default(),
+                _ => self
+                    .live_sessions
+                    .get(label)
+                    .map(|it| it.partitions.clone())
+                    .unwrap_or_default(),
             };
-            same("size", &integer::<i64>(size)?, &i64::try_from(partitions.len()).unwrap_or(-1))?;
+            check_eq(
+                "size",
+                &integer::<i64>(size)?,
+                &i64::try_from(partitions.len()).unwrap_or(-1),
+            )?;
             let (epoch, last_used_ms) = (integer(epoch)?, integer(last_used_ms)?);
-            self.live.insert(label.to_owned(), ExpectedSession { epoch, last_used_ms, partitions });
+            self.live_sessions
+                .insert(label.to_owned(), ExpectedSession { epoch, last_used_ms, partitions });
         }
         Ok(())
     }
@@ -356,8 +378,8 @@ impl<'a> Replay<'a> {
 fn session_details(session: &SessionState) -> ExpectedSession {
     let partitions = session.partitions.iter().map(|it| {
         let topic = it.topic.as_ref().map(|name| name.as_str().to_owned());
-        let identity = (it.topic_id, topic, it.partition);
-        (identity, it.reported.high_watermark, it.reported.log_start_offset)
+        let partition_id = (it.topic_id, topic, it.partition);
+        (partition_id, it.reported.high_watermark, it.reported.log_start_offset)
     });
     ExpectedSession {
         epoch: session.epoch,
@@ -366,7 +388,7 @@ fn session_details(session: &SessionState) -> ExpectedSession {
     }
 }
 
-fn with_extra(mut read: PartitionRead, extra: &Value) -> Result<PartitionRead, String> {
+fn with_optional_fields(mut read: PartitionRead, extra: &Value) -> Result<PartitionRead, String> {
     if extra.is_null() {
         return Ok(read);
     }
@@ -383,6 +405,6 @@ fn with_extra(mut read: PartitionRead, extra: &Value) -> Result<PartitionRead, S
     if let Some(count) = extra.find("aborted_transactions") {
         read = read.with_aborted_transactions(integer(count)?);
     }
-    extra.all_read()?;
+    extra.check_all_read()?;
     Ok(read)
 }

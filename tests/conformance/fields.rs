@@ -20,9 +20,9 @@ impl<'a> Fields<'a> {
     }
 
     /// An object without fields.
-    pub(crate) fn none() -> Self {
-        static NONE: LazyLock<Map<String, Value>> = LazyLock::new(Map::new);
-        Self { object: &NONE, read: RefCell::default() }
+    pub(crate) fn empty() -> Self {
+        static EMPTY: LazyLock<Map<String, Value>> = LazyLock::new(Map::new);
+        Self { object: &EMPTY, read: RefCell::default() }
     }
 
     /// The field `key`, if the object has it.
@@ -74,7 +74,7 @@ impl<'a> Fields<'a> {
     }
 
     /// Fails if a field was never read, since the replay would then ignore it.
-    pub(crate) fn all_read(&self) -> Result<(), String> {
+    pub(crate) fn check_all_read(&self) -> Result<(), String> {
         let read = self.read.borrow();
         let mut unread = self.object.keys().filter(|key| !read.contains(key.as_str()));
         unread.next().map_or(Ok(()), |key| Err(format!("unknown field {key}")))
@@ -94,7 +94,7 @@ pub(crate) fn integer<T: TryFrom<i64>>(value: &Value) -> Result<T, String> {
 }
 
 /// Fails if `actual` differs from `expected`. The error shows both values.
-pub(crate) fn same<T: PartialEq + Debug>(
+pub(crate) fn check_eq<T: PartialEq + Debug>(
     what: &str,
     expected: &T,
     actual: &T,
@@ -128,8 +128,8 @@ pub(crate) fn each_step_with_optional_expect(
             let step = Fields::of(step)?;
             let expect = Fields::of(step.find("expect").unwrap_or(&nothing))?;
             replay(step.string("op")?, &step, &expect)?;
-            step.all_read()?;
-            expect.all_read()
+            step.check_all_read()?;
+            expect.check_all_read()
         };
         run().map_err(|error| format!("step {} ({}): {error}", number + 1, step["op"]))?;
     }

@@ -1,7 +1,7 @@
 //! The server-side assignors: Kafka's `UniformAssignor` and `RangeAssignor`.
 
-use crate::fields::{Fields, integer, same};
-use crate::runner::{Outcome, Subject};
+use crate::fields::{Fields, check_eq, integer};
+use crate::runner::{Outcome, VectorSuite};
 use kafka_coordination::TopicId;
 use kafka_coordination::group::assignor::{
     Assignor, GroupSpec, MemberSpec, RangeAssignor, Subscriptions, TopicSpec, UniformAssignor,
@@ -10,8 +10,8 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 
 /// Vectors of both assignors.
-pub(crate) const SUBJECT: Subject =
-    Subject { folder: "group_assignors", documentation: &[], replay };
+pub(crate) const SUITE: VectorSuite =
+    VectorSuite { folder: "group_assignors", excluded_files: &[], replay };
 
 /// The partitions of one topic, by the topic's index.
 type TopicPartitions = (u32, Vec<i32>);
@@ -68,13 +68,13 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
 
     let expect = scenario.object("expect")?;
     let assignment = match (assignor.assign(&group), expect.find("error")) {
-        (Err(_), Some(_)) => return Ok(Outcome::AsKafka),
+        (Err(_), Some(_)) => return Ok(Outcome::MatchesKafka),
         (Ok(assignment), None) => assignment,
         (result, error) => return Err(format!("expected {error:?}, not {result:?}")),
     };
     let mut expected = BTreeMap::new();
-    for (id, part) in expect.object("members")?.entries() {
-        expected.insert(id, topic_partitions(part)?);
+    for (id, member_assignment) in expect.object("members")?.entries() {
+        expected.insert(id, topic_partitions(member_assignment)?);
     }
     let actual = members.iter().enumerate().map(|(index, member)| {
         let mut topics: BTreeMap<u32, Vec<i32>> = BTreeMap::new();
@@ -83,15 +83,16 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
         }
         (member.id, topics.into_iter().collect())
     });
-    same("members", &expected, &actual.collect())?;
-    Ok(Outcome::AsKafka)
+    check_eq("members", &expected, &actual.collect())?;
+    Ok(Outcome::MatchesKafka)
 }
 
 fn topic_partitions(value: &Value) -> Result<Vec<TopicPartitions>, String> {
-    let parts = value.as_array().ok_or_else(|| format!("not a list: {value}"))?;
-    let parts = parts.iter().map(|part| {
-        let partitions = part[1].as_array().ok_or_else(|| format!("not a part: {part}"))?;
-        Ok((integer(&part[0])?, partitions.iter().map(integer).collect::<Result<_, _>>()?))
+    let topics = value.as_array().ok_or_else(|| format!("not a list: {value}"))?;
+    let topics = topics.iter().map(|topic| {
+        let partitions =
+            topic[1].as_array().ok_or_else(|| format!("not a topic with partitions: {topic}"))?;
+        Ok((integer(&topic[0])?, partitions.iter().map(integer).collect::<Result<_, _>>()?))
     });
-    parts.collect()
+    topics.collect()
 }

@@ -1,19 +1,19 @@
 //! Replays `group_classic`: `JoinGroup`, `SyncGroup`, `Heartbeat` and `LeaveGroup`, with timers,
 //! failed or uncommitted writes, and coordinator loads.
 
-use crate::fields::{Fields, same};
-use crate::group_deviations::{Output, clear_stale_assignments, compare_or_pin};
-use crate::group_driver::{Driver, Nulls, response_value};
+use crate::fields::{Fields, check_eq};
+use crate::group_deviations::{OutputPair, clear_stale_assignments, compare_or_pin};
+use crate::group_driver::{Driver, NullFields, response_value};
 use crate::group_records;
-use crate::runner::{Outcome, Subject};
+use crate::runner::{Outcome, VectorSuite};
 use kafka_coordination::group::{GroupConfig, GroupCoordinator};
 use kafka_coordination::{Monotonic, Timestamp};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
 use std::mem::take;
 
-pub(crate) const SUBJECT: Subject =
-    Subject { folder: "group_classic", documentation: &[], replay: Replay::run };
+pub(crate) const SUITE: VectorSuite =
+    VectorSuite { folder: "group_classic", excluded_files: &[], replay: Replay::run };
 
 struct Replay {
     driver: Driver,
@@ -36,47 +36,48 @@ impl Replay {
                 configs.integer("group.max.session.timeout.ms")?,
             )
             .with_commit_timeout_ms(timeout_ms);
-        configs.all_read()?;
+        configs.check_all_read()?;
+        // `known_windows` names the Kafka defects that the scenario triggers.
         scenario.list("known_windows")?;
-        let driver = Driver::new(config, Nulls::Written, response_value);
+        let driver = Driver::new(config, NullFields::Included, response_value);
         let mut replay = Self { driver, timers: Map::new(), groups: Map::new() };
-        let mut outcome = Outcome::AsKafka;
+        let mut outcome = Outcome::MatchesKafka;
         group_records::check(scenario.value("steps")?, false)?;
         let steps = scenario.list("steps")?;
         for (number, step) in steps.iter().enumerate() {
-            let deviation = replay.driver.deviation_in(&steps[..=number], timeout_ms.into());
+            let deviation = replay.driver.possible_deviation(&steps[..=number], timeout_ms.into());
             let step = Fields::of(step)?;
             let op = step.string("op")?;
             if step.find("expect_fixed").is_some() {
                 outcome = Outcome::Deviated;
             }
             let result = replay.step(op, &step).and_then(|it| compare_or_pin(&it, || deviation));
-            let result = result.and_then(|()| step.all_read());
+            let result = result.and_then(|()| step.check_all_read());
             result.map_err(|error| format!("step {number} ({op}): {error}"))?;
         }
         Ok(outcome)
     }
 
-    fn step(&mut self, op: &str, step: &Fields<'_>) -> Result<Vec<Output>, String> {
+    fn step(&mut self, op: &str, step: &Fields<'_>) -> Result<Vec<OutputPair>, String> {
         let driver = &mut self.driver;
         driver.prepare(step)?;
-        let goal: i64 = step.integer("now_ms")?;
+        let target_ms: i64 = step.integer("now_ms")?;
         match op {
             "advance" => {
                 step.integer::<i64>("ms")?;
-                driver.advance(goal, |_| {});
+                driver.advance(target_ms, |_| {});
             }
             "advance_late" => {
                 step.integer::<i64>("ms")?;
-                driver.now = goal;
-                while driver.next_deadline().is_some_and(|due| due <= goal) {
-                    driver.with(GroupCoordinator::handle_timeout);
+                driver.now = target_ms;
+                while driver.next_deadline().is_some_and(|deadline| deadline <= target_ms) {
+                    driver.with_coordinator(GroupCoordinator::handle_timeout);
                 }
             }
             _ => {
-                same("now_ms", &goal, &driver.now)?;
-                if driver.operate(op, step)?.is_some() {
-                    self.operate(op)?;
+                check_eq("now_ms", &target_ms, &driver.now)?;
+                if driver.run_operation(op, step)?.is_some() {
+                    self.run_operation(op)?;
                 }
             }
         }
@@ -86,14 +87,14 @@ impl Replay {
         self.outputs(&Fields::of(expect)?)
     }
 
-    fn operate(&mut self, op: &str) -> Result<(), String> {
+    fn run_operation(&mut self, op: &str) -> Result<(), String> {
         if op != "load" {
             return Err(format!("unknown operation {op}"));
         }
-        same("damaged records", &Vec::new(), &self.driver.load())
+        check_eq("malformed records", &Vec::new(), &self.driver.load())
     }
 
-    fn outputs(&mut self, expect: &Fields<'_>) -> Result<Vec<Output>, String> {
+    fn outputs(&mut self, expect: &Fields<'_>) -> Result<Vec<OutputPair>, String> {
         let sorted = |mut responses: Vec<Value>| {
             responses.sort_by_key(|response| response["request"].as_str().map(str::to_owned));
             Value::from(responses)
@@ -102,15 +103,15 @@ impl Replay {
         responses.iter_mut().for_each(clear_stale_assignments);
         let driver = &mut self.driver;
         assert!(driver.resolutions.is_empty(), "a classic group has no regexes");
-        let refused = expect.find("refused_records").cloned().unwrap_or_else(|| json!([]));
+        let rejected_records = expect.find("refused_records").cloned().unwrap_or_else(|| json!([]));
         let mut outputs = vec![
             ("answers", sorted(responses), sorted(take(&mut driver.responses))),
             ("records", expect.value("records")?.clone(), take(&mut driver.records).into()),
-            ("refused", refused, take(&mut driver.refused).into()),
+            ("refused", rejected_records, take(&mut driver.rejected_records).into()),
         ];
 
-        patch(&mut self.timers, expect.value("timers")?, |_, new| new.clone());
-        patch(&mut self.groups, expect.value("groups")?, |old, new| {
+        apply_patch(&mut self.timers, expect.value("timers")?, |_, new| new.clone());
+        apply_patch(&mut self.groups, expect.value("groups")?, |old, new| {
             let mut group = old.as_object().cloned().unwrap_or_default();
             group.extend(new.as_object().cloned().unwrap_or_default());
             Value::Object(group)
@@ -118,11 +119,11 @@ impl Replay {
         let (timers, groups, ids) = self.state();
         outputs.push(("groups", self.groups.clone().into(), groups.into()));
         // The heartbeat timers of removed members have no effect, so they are not compared.
-        let is_known = |name: &String| !name.starts_with("heartbeat-") || ids.contains(name);
-        let expected = self.timers.iter().filter(|(name, _)| is_known(name));
+        let is_compared = |name: &String| !name.starts_with("heartbeat-") || ids.contains(name);
+        let expected = self.timers.iter().filter(|(name, _)| is_compared(name));
         let expected = expected.map(|(name, at)| (name.clone(), at.clone())).collect();
         outputs.push(("timers", expected, timers.into()));
-        expect.all_read().map(|()| outputs)
+        expect.check_all_read().map(|()| outputs)
     }
 
     /// Returns the timers, the groups, and the heartbeat timer names of all members and pending
@@ -161,13 +162,13 @@ impl Replay {
             pending.sort_unstable();
             let mut pending_sync = members(|member| member.owes_sync);
             pending_sync.sort_unstable();
-            let changed = group.changed.map_or(-1, Timestamp::as_millis);
+            let state_timestamp_ms = group.changed.map_or(-1, Timestamp::as_millis);
             groups.insert(
                 id.to_owned(),
                 json!({
                     "state": group.state.name(), "generation": group.generation,
                     "leader": group.leader.as_deref(), "protocol_type": group.protocol_type,
-                    "protocol": group.protocol, "state_timestamp_ms": changed,
+                    "protocol": group.protocol, "state_timestamp_ms": state_timestamp_ms,
                     "members": members(|_| true),
                     "awaiting_join": members(|member| member.awaits_join),
                     "awaiting_sync": members(|member| member.awaits_sync),
@@ -179,18 +180,18 @@ impl Replay {
     }
 }
 
-/// Applies the patch `changes` to `known`; `null` removes an entry.
-pub(crate) fn patch(
-    known: &mut Map<String, Value>,
+/// Applies the patch `changes` to `state`; `null` removes an entry.
+pub(crate) fn apply_patch(
+    state: &mut Map<String, Value>,
     changes: &Value,
     apply: impl Fn(&Value, &Value) -> Value,
 ) {
     for (name, change) in changes.as_object().into_iter().flatten() {
         if change.is_null() {
-            known.remove(name);
+            state.remove(name);
         } else {
-            let new = apply(known.get(name).unwrap_or(&Value::Null), change);
-            known.insert(name.clone(), new);
+            let new = apply(state.get(name).unwrap_or(&Value::Null), change);
+            state.insert(name.clone(), new);
         }
     }
 }

@@ -2,17 +2,17 @@
 
 mod config;
 mod deviations;
-mod one_member;
+mod reconciliation;
 mod state;
 mod values;
 
 use crate::fields::{Fields, integer};
-use crate::group_deviations::{Output, compare_or_pin};
-use crate::group_driver::Uuid;
+use crate::group_deviations::{OutputPair, compare_or_pin};
+use crate::group_driver::FixedUuidRandom;
 use crate::group_records;
 use crate::image::topic_id;
-use crate::pins::{self, same};
-use crate::runner::{Outcome, Subject};
+use crate::pins::{self, check_eq};
+use crate::runner::{Outcome, VectorSuite};
 use crate::transaction_records::{bytes_of, hex};
 use kafka_coordination::group::{
     ConsumerGroupError, ConsumerHeartbeat, ConsumerHeartbeatAnswer, GroupAnswer, GroupConfig,
@@ -26,12 +26,12 @@ use std::collections::BTreeMap;
 
 pub(crate) use config::StubAssignor;
 use config::{AssignorCalls, config_of};
-use one_member::reconcile_one_member;
+use reconciliation::reconcile_one_member;
 pub(crate) use values::{by_topic, group_value, partitions_of};
 
 /// Vectors of one shard of consumer groups, and of the reconciliation of one member.
-pub(crate) const SUBJECT: Subject =
-    Subject { folder: "group_consumer", documentation: &[], replay };
+pub(crate) const SUITE: VectorSuite =
+    VectorSuite { folder: "group_consumer", excluded_files: &[], replay };
 
 fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     if scenario.find("member").is_some() {
@@ -50,9 +50,9 @@ struct Replay {
     /// The write in flight.
     write_in_flight: Option<GroupWrite>,
     /// The number of records in the next batch that were already compared.
-    compared: usize,
+    compared_records: usize,
     now: i64,
-    requests: u64,
+    request_count: u64,
     /// The groups and timeouts that the scenario has described so far.
     groups: BTreeMap<String, Value>,
     deadlines: BTreeMap<String, i64>,
@@ -64,21 +64,22 @@ struct Replay {
     generated_ids: BTreeMap<String, String>,
 }
 
-/// The UUID bits that encode to `drawn-me` in base64. Member ids with this prefix sort like the
-/// coordinator-generated member ids in the scenarios.
+/// The UUID bits that encode to `drawn-me` in base64, the prefix that the vectors use for
+/// coordinator-generated member ids. With the same prefix, the crate's ids sort in the same order.
 const GENERATED_ID_PREFIX: u128 = 0x76b6_b09f_e99e << 80;
 
 /// The outputs of a step.
 #[derive(Default)]
 struct StepOutputs {
     responses: BTreeMap<u64, GroupAnswer>,
-    resolve: Vec<Value>,
+    regex_resolutions: Vec<Value>,
 }
 
 impl Replay {
     fn run(scenario: &Fields<'_>) -> Result<Outcome, String> {
         let assignor_calls = AssignorCalls::default();
         let config = config_of(&scenario.object("config")?, &assignor_calls)?;
+        // `known_windows` names the Kafka defects that the scenario triggers.
         for field in ["note", "known_windows", "deviation_from_step"] {
             scenario.find(field);
         }
@@ -89,47 +90,53 @@ impl Replay {
             image: ClusterImage::new(),
             log: Vec::new(),
             write_in_flight: None,
-            compared: 0,
+            compared_records: 0,
             now: 0,
-            requests: 0,
+            request_count: 0,
             groups: BTreeMap::new(),
             deadlines: BTreeMap::new(),
             overrides: BTreeMap::new(),
             expected_codes: None,
             generated_ids: BTreeMap::new(),
         };
-        replay.with(GroupCoordinator::loaded);
-        let mut outcome = Outcome::AsKafka;
+        replay.with_coordinator(GroupCoordinator::loaded);
+        let mut outcome = Outcome::MatchesKafka;
         group_records::check(scenario.value("steps")?, false)?;
         for (number, step) in scenario.list("steps")?.iter().enumerate() {
-            let deviation = replay.deviation_in(step);
-            let is_own_instance = replay.is_own_instance_id_unreleased(step);
+            let deviation = replay.possible_deviation(step);
+            let is_wrongly_rejected = replay.is_own_instance_id_unreleased(step);
             let step = Fields::of(step)?;
             let nothing = Value::Object(Map::new());
-            let from_kafka = step.find("expect");
-            let fixed = step.find("expect_fixed");
-            if fixed.is_some() {
+            let kafka_value = step.find("expect");
+            let expect_fixed = step.find("expect_fixed");
+            if expect_fixed.is_some() {
                 outcome = Outcome::Deviated;
             }
-            let expect = Fields::of(fixed.or(from_kafka).unwrap_or(&nothing))?;
+            let expect = Fields::of(expect_fixed.or(kafka_value).unwrap_or(&nothing))?;
             let op = step.string("op")?;
-            let result = if is_own_instance {
+            let result = if is_wrongly_rejected {
                 replay.step_on_copy(op, &step, &expect)
             } else {
                 replay.step(op, &step, &expect).and_then(|it| compare_or_pin(&it, || deviation))
             };
-            let result = result.and_then(|()| step.all_read()).and_then(|()| expect.all_read());
+            let result =
+                result.and_then(|()| step.check_all_read()).and_then(|()| expect.check_all_read());
             result.map_err(|error| format!("step {number} ({op}): {error}"))?;
         }
         Ok(outcome)
     }
 
-    fn with<T>(&mut self, call: impl FnOnce(&mut GroupCoordinator, &mut GroupEnv<'_>) -> T) -> T {
+    fn with_coordinator<T>(
+        &mut self,
+        call: impl FnOnce(&mut GroupCoordinator, &mut GroupEnv<'_>) -> T,
+    ) -> T {
         let mut env = GroupEnv {
             now: Monotonic::from_millis(self.now),
             time: Timestamp::from_millis(self.now),
             image: &self.image,
-            random: &mut Uuid(GENERATED_ID_PREFIX | u128::from(self.requests) << 16),
+            random: &mut FixedUuidRandom(
+                GENERATED_ID_PREFIX | u128::from(self.request_count) << 16,
+            ),
         };
         call(&mut self.coordinator, &mut env)
     }
@@ -139,17 +146,17 @@ impl Replay {
         op: &str,
         step: &Fields<'_>,
         expect: &Fields<'_>,
-    ) -> Result<Vec<Output>, String> {
+    ) -> Result<Vec<OutputPair>, String> {
         self.now = step.integer("now_ms")?;
-        self.requests += 1;
+        self.request_count += 1;
         expect.find("internal_error");
-        self.operate(op, step, expect)?;
+        self.run_operation(op, step, expect)?;
         let (records, step_outputs) = self.new_outputs();
 
         let mut outputs = Vec::new();
-        let response = step_outputs.responses.get(&self.requests);
+        let response = step_outputs.responses.get(&self.request_count);
         if let Some(expected) = self.expected_codes.take() {
-            same("errors", &expected, &codes_of(response.ok_or("no response")?))?;
+            check_eq("errors", &expected, &codes_of(response.ok_or("no response")?))?;
         }
         if let Some(GroupAnswer::ConsumerHeartbeat(response)) = response {
             let mut expected = expect.value("response")?.clone();
@@ -173,8 +180,8 @@ impl Replay {
             std::mem::take(&mut *self.assignor_calls.lock().expect("the lock is not poisoned"));
         let assignor = expect.find("assignor").cloned().into_iter().collect();
         outputs.push(("assignor", assignor, assignor_calls.into()));
-        let resolve = expect.find("resolve").cloned().unwrap_or_else(|| json!([]));
-        outputs.push(("resolve", resolve, step_outputs.resolve.into()));
+        let regex_resolutions = expect.find("resolve").cloned().unwrap_or_else(|| json!([]));
+        outputs.push(("resolve", regex_resolutions, step_outputs.regex_resolutions.into()));
         outputs.push(self.described_groups(expect)?);
         outputs.push(self.timers(expect)?);
         Ok(outputs)
@@ -182,24 +189,26 @@ impl Replay {
 
     /// Returns the records and effects since the last call.
     fn new_outputs(&mut self) -> (Vec<Value>, StepOutputs) {
-        let gathered = self.coordinator.inspect().gathered_records();
-        let records = gathered.iter().skip(self.compared);
+        let batched_records = self.coordinator.inspect().gathered_records();
+        let records = batched_records.iter().skip(self.compared_records);
         let records = records.map(|(key, value)| json!([hex(key), value.as_deref().map(hex)]));
         let records = records.collect();
-        self.compared = gathered.len();
+        self.compared_records = batched_records.len();
         let mut step_outputs = StepOutputs::default();
         while let Some(effect) = self.coordinator.poll_effect() {
             match effect {
                 GroupEffect::Append(write) => {
                     self.write_in_flight = Some(write);
-                    self.compared = 0;
+                    self.compared_records = 0;
                 }
                 GroupEffect::Answer { request, answer: response } => {
                     step_outputs.responses.insert(request.0, response);
                 }
                 GroupEffect::Resolve { request, group, expressions: regexes } => {
-                    assert_eq!(request.0, self.requests);
-                    step_outputs.resolve.push(json!({"group_id": group, "expressions": regexes}));
+                    assert_eq!(request.0, self.request_count);
+                    step_outputs
+                        .regex_resolutions
+                        .push(json!({"group_id": group, "expressions": regexes}));
                 }
             }
         }
@@ -210,7 +219,12 @@ impl Replay {
         (records, step_outputs)
     }
 
-    fn operate(&mut self, op: &str, step: &Fields<'_>, expect: &Fields<'_>) -> Result<(), String> {
+    fn run_operation(
+        &mut self,
+        op: &str,
+        step: &Fields<'_>,
+        expect: &Fields<'_>,
+    ) -> Result<(), String> {
         match op {
             "image" => self.change_image(step),
             "heartbeat" => self.heartbeat(step),
@@ -218,7 +232,7 @@ impl Replay {
                 let timer = step.string("timer")?;
                 let deadline = self.actual_deadlines().get(timer).copied();
                 if deadline.is_some_and(|deadline| deadline <= self.now) {
-                    self.with(GroupCoordinator::handle_timeout);
+                    self.with_coordinator(GroupCoordinator::handle_timeout);
                     let after = self.actual_deadlines().get(timer).copied();
                     if after == deadline {
                         return pins::step_error(format!("another timer than {timer} has ended"));
@@ -226,7 +240,7 @@ impl Replay {
                 }
                 Ok(())
             }
-            "resolved" => self.resolved(step),
+            "resolved" => self.complete_regex_resolution(step),
             "group_config" => {
                 let config = step.object("config")?;
                 let mut configs = GroupSettings::default();
@@ -236,7 +250,7 @@ impl Replay {
                     config_value("consumer.heartbeat.interval.ms")?;
                 configs.consumer_assignment_interval_ms =
                     config_value("consumer.assignment.interval.ms")?;
-                config.all_read()?;
+                config.check_all_read()?;
                 let group = step.string("group_id")?;
                 self.overrides.insert(group.to_owned(), configs);
                 self.coordinator.configure(group, configs);
@@ -248,11 +262,11 @@ impl Replay {
             }
             "rollback" => {
                 if let Some(write) = self.write_in_flight.take() {
-                    self.with(|coordinator, env| {
+                    self.with_coordinator(|coordinator, env| {
                         coordinator.appended(write.id(), Err(ErrorCode::NotEnoughReplicas), env);
                     });
                 }
-                self.compared = 0;
+                self.compared_records = 0;
                 Ok(())
             }
             "describe" => {
@@ -261,12 +275,14 @@ impl Replay {
                     Ok(group) => group_value(id, &group, &self.image),
                     Err(error) => json!({"group_id": id, "error": error.code().code()}),
                 };
-                same("description", expect.value("group")?, &group)
+                check_eq("description", expect.value("group")?, &group)
             }
             "delete_group" => {
                 let id = step.string("group_id")?;
-                let request = RequestId(self.requests);
-                self.with(|coordinator, env| coordinator.delete_groups(request, &[id], env));
+                let request = RequestId(self.request_count);
+                self.with_coordinator(|coordinator, env| {
+                    coordinator.delete_groups(request, &[id], env);
+                });
                 self.expected_codes = Some(vec![expect.integer("error")?]);
                 Ok(())
             }
@@ -278,14 +294,15 @@ impl Replay {
                 });
                 let members: Vec<_> = members.collect();
                 let leave = LeaveGroup { group_id: id, members: &members };
-                let request = RequestId(self.requests);
-                self.with(|coordinator, env| coordinator.leave(request, &leave, env));
+                let request = RequestId(self.request_count);
+                self.with_coordinator(|coordinator, env| coordinator.leave(request, &leave, env));
                 let codes = expect.list("errors")?.iter().map(integer);
                 self.expected_codes = Some(codes.collect::<Result<_, _>>()?);
                 Ok(())
             }
+            // The periodic expiration of offsets and empty groups.
             "sweep" => {
-                self.with(|coordinator, env| coordinator.inspect().sweep(env));
+                self.with_coordinator(|coordinator, env| coordinator.inspect().sweep(env));
                 Ok(())
             }
             "may_commit" => self.may_commit(step, expect),
@@ -293,8 +310,8 @@ impl Replay {
                 for record in step.list("records")? {
                     let key = bytes_of(record["key"].as_str().ok_or("no key")?)?;
                     let value = record["value"].as_str().map(bytes_of).transpose()?;
-                    let read = self.coordinator.inspect().replay(&key, value.as_deref());
-                    read.map_err(|error| error.to_string())?;
+                    let result = self.coordinator.inspect().replay(&key, value.as_deref());
+                    result.map_err(|error| error.to_string())?;
                     self.log.push((key, value));
                 }
                 Ok(())
@@ -310,7 +327,7 @@ impl Replay {
             self.log
                 .extend(write.records().map(|(key, value)| (key.into(), value.map(Into::into))));
             let end = i64::try_from(self.log.len()).expect("few records");
-            self.with(|coordinator, env| {
+            self.with_coordinator(|coordinator, env| {
                 coordinator.appended(write.id(), Ok(first), env);
                 coordinator.committed(end, env);
             });
@@ -320,7 +337,7 @@ impl Replay {
                 }
             }
         }
-        self.compared = 0;
+        self.compared_records = 0;
     }
 
     fn reload(&mut self, step: &Fields<'_>) -> Result<(), String> {
@@ -328,20 +345,20 @@ impl Replay {
         compact_log(&mut self.log, step.string("log")?);
         self.coordinator = GroupCoordinator::new(self.config.clone());
         for (key, value) in &self.log {
-            let read = self.coordinator.replay(key, value.as_deref());
-            read.map_err(|error| error.to_string())?;
+            let result = self.coordinator.replay(key, value.as_deref());
+            result.map_err(|error| error.to_string())?;
         }
         for (group, configs) in &self.overrides {
             self.coordinator.configure(group, *configs);
         }
-        self.with(GroupCoordinator::loaded);
+        self.with_coordinator(GroupCoordinator::loaded);
         Ok(())
     }
 
     fn change_image(&mut self, step: &Fields<'_>) -> Result<(), String> {
         let delta = image_delta(step, &self.image)?;
         let changes = self.image.apply(&delta).map_err(|error| error.to_string())?;
-        self.with(|coordinator, env| coordinator.image_changed(&changes, env));
+        self.with_coordinator(|coordinator, env| coordinator.image_changed(&changes, env));
         Ok(())
     }
 
@@ -375,23 +392,23 @@ impl Replay {
             client_host: "/10.0.0.1",
             version: step.integer("version")?,
         };
-        request.all_read()?;
-        let id = RequestId(self.requests);
-        self.with(|coordinator, env| {
+        request.check_all_read()?;
+        let id = RequestId(self.request_count);
+        self.with_coordinator(|coordinator, env| {
             // Kafka retries a failed regex resolution immediately. Skip the crate's backoff, so
             // that the remaining steps can be compared.
             if coordinator.inspect().end_resolution_backoff(heartbeat.group_id, env) {
-                pins::deviate("resolution_backoff");
+                pins::report_deviation("resolution_backoff");
             }
             coordinator.consumer_heartbeat(id, &heartbeat, env);
         });
         Ok(())
     }
 
-    fn resolved(&mut self, step: &Fields<'_>) -> Result<(), String> {
+    fn complete_regex_resolution(&mut self, step: &Fields<'_>) -> Result<(), String> {
         let group = step.string("group_id")?;
         if step.find("failed").is_some() {
-            self.with(|coordinator, env| coordinator.resolved(group, None, env));
+            self.with_coordinator(|coordinator, env| coordinator.resolved(group, None, env));
             return Ok(());
         }
         let mut topics = Vec::new();
@@ -406,7 +423,7 @@ impl Replay {
             started: Timestamp::from_millis(step.integer("timestamp_ms")?),
             topics: &topics,
         };
-        self.with(|coordinator, env| coordinator.resolved(group, Some(&resolved), env));
+        self.with_coordinator(|coordinator, env| coordinator.resolved(group, Some(&resolved), env));
         Ok(())
     }
 
@@ -426,7 +443,7 @@ impl Replay {
             Some(member) if may_commit(&member.assignment, epoch, partition) => 0,
             Some(_) => 113,
         };
-        same("error", &expect.integer("error")?, &code)
+        check_eq("error", &expect.integer("error")?, &code)
     }
 
     /// Replaces the generated member ids with the scenario's, in strings and in records. Both ids
@@ -523,15 +540,15 @@ pub(crate) fn image_delta(step: &Fields<'_>, image: &ClusterImage) -> Result<Ima
                 if kind == "create_topic" {
                     delta.create_topic(id, name);
                 }
-                let known = image.topic_by_id(id).map_or(0, TopicView::partition_count);
-                let count: &mut i32 = partitions.entry(id).or_insert(known);
+                let existing_count = image.topic_by_id(id).map_or(0, TopicView::partition_count);
+                let count: &mut i32 = partitions.entry(id).or_insert(existing_count);
                 for _ in 0..change.integer::<i32>("partitions")? {
                     delta.add_partition(id, *count, &[1]);
                     *count += 1;
                 }
             }
         }
-        change.all_read()?;
+        change.check_all_read()?;
     }
     Ok(delta)
 }

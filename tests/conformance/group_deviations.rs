@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 impl Driver {
     /// Returns the name of the deviation that may affect the last of `steps`. Call it before
     /// running that step.
-    pub(crate) fn deviation_in(
+    pub(crate) fn possible_deviation(
         &mut self,
         steps: &[Value],
         timeout_ms: i64,
@@ -31,8 +31,8 @@ impl Driver {
             return None;
         }
         if step["op"] == "consumer_heartbeat" && step["member_epoch"] == 0 {
-            let frees = group.members.iter().any(is_revoking);
-            return frees.then_some("upgrade_frees_partitions_being_revoked");
+            let has_revoking_member = group.members.iter().any(is_revoking);
+            return has_revoking_member.then_some("upgrade_frees_partitions_being_revoked");
         }
         if !is_static_rejoin(step) || group.state != ClassicGroupState::Stable {
             return None;
@@ -40,7 +40,7 @@ impl Driver {
         let instance_id = step["group_instance_id"].as_str();
         let member = group.members.iter().find(|member| member.instance_id == instance_id)?;
         let protocol =
-            items(&step["protocols"]).find(|it| it["name"].as_str() == group.protocol)?;
+            array_items(&step["protocols"]).find(|it| it["name"].as_str() == group.protocol)?;
         let subscription = bytes_of(protocol["metadata"].as_str()?).ok()?;
         let topics = |bytes| Some(subscribed_topics(bytes).ok()?.iter().collect::<BTreeSet<_>>());
         if topics(member.subscription)? != topics(&subscription)? {
@@ -70,23 +70,27 @@ pub(crate) fn is_static_rejoin(step: &Value) -> bool {
 
 /// Returns the steps since the last `commit` or `unload`.
 pub(crate) fn uncommitted(steps: &[Value]) -> &[Value] {
-    let ends = |step: &Value| step["op"] == "commit" || step["op"] == "unload";
-    steps.rsplit(ends).next().unwrap_or_default()
+    let is_commit_or_unload = |step: &Value| step["op"] == "commit" || step["op"] == "unload";
+    steps.rsplit(is_commit_or_unload).next().unwrap_or_default()
 }
 
 /// Whether the write of a static member's rejoin times out in the last step, which begins at
 /// `start_ms`, although the member has already received a different response to that request.
 fn rolls_back_received_id(steps: &[Value], start_ms: i64, timeout_ms: i64) -> bool {
     let end_ms = steps.last().and_then(|step| step["now_ms"].as_i64()).unwrap_or(start_ms);
-    let held = uncommitted(steps);
-    let responses = || held.iter().flat_map(|step| items(&expected(step)["answers"]));
-    held.iter().filter(|join| is_static_rejoin(join) && join["write"] == "held").any(|join| {
-        let deadline = join["now_ms"].as_i64().unwrap_or_default() + timeout_ms;
-        let mut own = responses().filter(|response| response["request"] == join["request"]);
-        items(&expected(join)["records"]).next().is_some()
-            && (start_ms + 1..=end_ms).contains(&deadline)
-            && own.any(|response| response["error"] != "COORDINATOR_NOT_AVAILABLE")
-    })
+    let uncommitted_steps = uncommitted(steps);
+    let responses =
+        || uncommitted_steps.iter().flat_map(|step| array_items(&expected(step)["answers"]));
+    uncommitted_steps.iter().filter(|join| is_static_rejoin(join) && join["write"] == "held").any(
+        |join| {
+            let deadline = join["now_ms"].as_i64().unwrap_or_default() + timeout_ms;
+            let mut join_responses =
+                responses().filter(|response| response["request"] == join["request"]);
+            array_items(&expected(join)["records"]).next().is_some()
+                && (start_ms + 1..=end_ms).contains(&deadline)
+                && join_responses.any(|response| response["error"] != "COORDINATOR_NOT_AVAILABLE")
+        },
+    )
 }
 
 /// Clears the assignments that Kafka 4.4.0 returns in `DescribeGroups` for a rebalancing classic
@@ -99,7 +103,7 @@ pub(crate) fn clear_stale_assignments(response: &mut Value) {
         let members = group.get_mut("members").and_then(Value::as_array_mut).into_iter().flatten();
         for assignment in members.filter_map(|member| member.get_mut("assignment")) {
             if *assignment != "" {
-                pins::deviate("describe_shows_last_generation");
+                pins::report_deviation("describe_shows_last_generation");
                 *assignment = "".into();
             }
         }
@@ -111,28 +115,29 @@ fn expected(step: &Value) -> &Value {
     step.get("expect_fixed").unwrap_or_else(|| &step["expect"])
 }
 
-pub(crate) fn items(list: &Value) -> impl Iterator<Item = &Value> {
+pub(crate) fn array_items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
 }
 
 /// One output of a step: its name, the expected value and the actual value.
-pub(crate) type Output = (&'static str, Value, Value);
+pub(crate) type OutputPair = (&'static str, Value, Value);
 
 /// Compares the outputs of a step. If they differ and `deviation` returns a name that explains the
-/// difference, the scenario diverges, and the crate's outputs are pinned from this step on.
+/// difference, the comparison with Kafka stops. From this step on, the crate's outputs are compared
+/// with a stored copy of its earlier outputs (a pin).
 pub(crate) fn compare_or_pin<'a>(
-    outputs: &[Output],
+    outputs: &[OutputPair],
     deviation: impl FnOnce() -> Option<&'a str>,
 ) -> Result<(), String> {
     if !pins::has_diverged()
         && outputs.iter().any(|(_, expected, actual)| expected != actual)
         && let Some(deviation) = deviation()
     {
-        pins::diverge(deviation);
+        pins::report_divergence(deviation);
     }
     for (what, expected, actual) in outputs {
         if pins::has_diverged() {
-            pins::output(what, actual);
+            pins::record_output(what, actual);
         } else if expected != actual {
             return Err(format!("{what}\n  expected {expected}\n  actual   {actual}"));
         }

@@ -23,16 +23,16 @@ type Record = (Vec<u8>, Option<Vec<u8>>);
 
 /// How the log handles the writes of a step.
 #[derive(Clone, Copy, PartialEq)]
-enum Log {
-    Commits,
-    Holds,
-    Refuses(ErrorCode),
+enum AppendMode {
+    Commit,
+    LeaveUncommitted,
+    Reject(ErrorCode),
 }
 
-/// Generates one UUID, sixteen bits at a time.
-pub(crate) struct Uuid(pub(crate) u128);
+/// A `Random` that yields the bits of one fixed UUID, sixteen at a time.
+pub(crate) struct FixedUuidRandom(pub(crate) u128);
 
-impl Random for Uuid {
+impl Random for FixedUuidRandom {
     fn below(&mut self, bound: NonZeroU32) -> u32 {
         assert_eq!(bound.get(), 1 << 16);
         self.0 = self.0.rotate_left(16);
@@ -42,13 +42,13 @@ impl Random for Uuid {
 
 /// Whether the vectors include null fields or omit them.
 #[derive(Clone, Copy, PartialEq)]
-pub(crate) enum Nulls {
-    Written,
-    LeftOut,
+pub(crate) enum NullFields {
+    Included,
+    Omitted,
 }
 
 /// A pending regex resolution: the group id and its regexes.
-pub(crate) type Resolution = (Box<str>, Vec<Box<str>>);
+pub(crate) type RegexResolution = (Box<str>, Vec<Box<str>>);
 
 pub(crate) struct Driver {
     config: GroupConfig,
@@ -58,23 +58,23 @@ pub(crate) struct Driver {
     /// The records by offset. A record that compaction has removed is `None`.
     pub(crate) log: Vec<Option<Record>>,
     pub(crate) image: ClusterImage,
-    random: Uuid,
+    random: FixedUuidRandom,
     pub(crate) now: i64,
-    mode: Log,
-    nulls: Nulls,
+    append_mode: AppendMode,
+    nulls: NullFields,
     /// Converts a response to the JSON of the vectors.
-    answer: fn(RequestId, GroupAnswer) -> Value,
+    response_to_json: fn(RequestId, GroupAnswer) -> Value,
     pub(crate) responses: Vec<Value>,
     pub(crate) records: Vec<Value>,
-    pub(crate) refused: Vec<Value>,
-    pub(crate) resolutions: Vec<Resolution>,
+    pub(crate) rejected_records: Vec<Value>,
+    pub(crate) resolutions: Vec<RegexResolution>,
 }
 
 impl Driver {
     /// Creates a driver with an empty, loaded shard.
     pub(crate) fn new(
         config: GroupConfig,
-        nulls: Nulls,
+        nulls: NullFields,
         response: fn(RequestId, GroupAnswer) -> Value,
     ) -> Self {
         let mut driver = Self {
@@ -83,43 +83,48 @@ impl Driver {
             owns_shard: true,
             log: Vec::new(),
             image: ClusterImage::new(),
-            random: Uuid(0),
+            random: FixedUuidRandom(0),
             now: 1_000_000,
-            mode: Log::Commits,
+            append_mode: AppendMode::Commit,
             nulls,
-            answer: response,
+            response_to_json: response,
             responses: Vec::new(),
             records: Vec::new(),
-            refused: Vec::new(),
+            rejected_records: Vec::new(),
             resolutions: Vec::new(),
         };
-        driver.with(GroupCoordinator::loaded);
+        driver.with_coordinator(GroupCoordinator::loaded);
         driver
     }
 
     /// Applies a step's log behaviour and random values.
     pub(crate) fn prepare(&mut self, step: &Fields<'_>) -> Result<(), String> {
-        self.mode = match step.find("write").and_then(Value::as_str) {
-            None => Log::Commits,
-            Some("held") => Log::Holds,
-            Some(error) => Log::Refuses(error_code(error)?),
+        self.append_mode = match step.find("write").and_then(Value::as_str) {
+            None => AppendMode::Commit,
+            Some("held") => AppendMode::LeaveUncommitted,
+            Some(error) => AppendMode::Reject(error_code(error)?),
         };
         if let Some(uuid) = step.find("uuid").and_then(Value::as_str) {
             let digits = uuid.replace('-', "");
-            self.random = Uuid(u128::from_str_radix(&digits, 16).map_err(|it| it.to_string())?);
+            self.random =
+                FixedUuidRandom(u128::from_str_radix(&digits, 16).map_err(|it| it.to_string())?);
         }
         Ok(())
     }
 
-    /// Advances the clock through each deadline up to the time `goal`. `order` may reorder timers
-    /// with equal deadlines.
-    pub(crate) fn advance(&mut self, goal: i64, order: impl Fn(&mut GroupCoordinator)) {
-        while let Some(due) = self.next_deadline().filter(|&due| due <= goal) {
-            self.now = self.now.max(due);
-            order(&mut self.coordinator);
-            self.with(GroupCoordinator::handle_timeout);
+    /// Advances the clock through each deadline up to `target_ms`. `reorder_timers` may reorder
+    /// timers with equal deadlines.
+    pub(crate) fn advance(
+        &mut self,
+        target_ms: i64,
+        reorder_timers: impl Fn(&mut GroupCoordinator),
+    ) {
+        while let Some(deadline) = self.next_deadline().filter(|&deadline| deadline <= target_ms) {
+            self.now = self.now.max(deadline);
+            reorder_timers(&mut self.coordinator);
+            self.with_coordinator(GroupCoordinator::handle_timeout);
         }
-        self.now = goal;
+        self.now = target_ms;
     }
 
     pub(crate) fn next_deadline(&self) -> Option<i64> {
@@ -141,12 +146,15 @@ impl Driver {
         });
         let errors = errors.collect();
         self.owns_shard = true;
-        self.with(GroupCoordinator::loaded);
+        self.with_coordinator(GroupCoordinator::loaded);
         errors
     }
 
     /// Calls the coordinator and executes its effects.
-    pub(crate) fn with(&mut self, call: impl FnOnce(&mut GroupCoordinator, &mut GroupEnv<'_>)) {
+    pub(crate) fn with_coordinator(
+        &mut self,
+        call: impl FnOnce(&mut GroupCoordinator, &mut GroupEnv<'_>),
+    ) {
         let env = &mut GroupEnv {
             now: Monotonic::from_millis(self.now),
             time: Timestamp::from_millis(self.now),
@@ -157,7 +165,7 @@ impl Driver {
         while let Some(effect) = self.coordinator.poll_effect() {
             let write = match effect {
                 GroupEffect::Answer { request, answer: response } => {
-                    self.responses.push((self.answer)(request, response));
+                    self.responses.push((self.response_to_json)(request, response));
                     continue;
                 }
                 GroupEffect::Resolve { group, expressions: regexes, .. } => {
@@ -171,8 +179,8 @@ impl Driver {
             let values = records
                 .iter()
                 .map(|(key, value)| json!({"key": hex(key), "value": value.as_deref().map(hex)}));
-            if let Log::Refuses(code) = self.mode {
-                self.refused.extend(values);
+            if let AppendMode::Reject(code) = self.append_mode {
+                self.rejected_records.extend(values);
                 self.coordinator.appended(write.id(), Err(code), env);
                 continue;
             }
@@ -180,7 +188,7 @@ impl Driver {
             let first = self.log.len() as i64;
             self.log.extend(records.into_iter().map(Some));
             self.coordinator.appended(write.id(), Ok(first), env);
-            if self.mode == Log::Commits {
+            if self.append_mode == AppendMode::Commit {
                 self.coordinator.committed(self.log.len() as i64, env);
             }
         }
@@ -189,14 +197,14 @@ impl Driver {
     /// Reads a nullable string.
     fn string<'a>(&self, fields: &Fields<'a>, key: &str) -> Result<Option<&'a str>, String> {
         match self.nulls {
-            Nulls::Written => optional_string(fields.value(key)?),
-            Nulls::LeftOut => Ok(fields.find(key).and_then(Value::as_str)),
+            NullFields::Included => optional_string(fields.value(key)?),
+            NullFields::Omitted => Ok(fields.find(key).and_then(Value::as_str)),
         }
     }
 
     /// Runs the step and returns `None` if `group_classic` and `group_moves` share its operation.
     /// Otherwise returns the step's request id, and the caller runs the step.
-    pub(crate) fn operate(
+    pub(crate) fn run_operation(
         &mut self,
         op: &str,
         step: &Fields<'_>,
@@ -215,22 +223,23 @@ impl Driver {
                     instance_id: self.string(step, "group_instance_id")?,
                     generation: step.integer("generation_id")?,
                 };
-                self.with(|it, env| it.heartbeat(request, &heartbeat, env));
+                self.with_coordinator(|it, env| it.heartbeat(request, &heartbeat, env));
             }
             "leave" => self.leave(request, step)?,
             "describe" => self.describe(request, step)?,
             "list" => self.list(request, step)?,
             "delete" => {
                 let ids = strings(step, "group_ids")?;
-                self.with(|it, env| it.delete_groups(request, &ids, env));
+                self.with_coordinator(|it, env| it.delete_groups(request, &ids, env));
             }
-            "sweep" => self.with(|it, env| it.inspect().sweep(env)),
+            // The periodic expiration of offsets and empty groups.
+            "sweep" => self.with_coordinator(|it, env| it.inspect().sweep(env)),
             "commit" => {
                 let end = self.log.len() as i64;
-                self.with(|it, env| it.committed(end, env));
+                self.with_coordinator(|it, env| it.committed(end, env));
             }
             "unload" => {
-                self.with(GroupCoordinator::close);
+                self.with_coordinator(GroupCoordinator::close);
                 self.owns_shard = false;
                 self.resolutions.clear();
             }
@@ -260,13 +269,13 @@ impl Driver {
             protocol_type: step.string("protocol_type")?,
             protocols: &protocols,
         };
-        self.with(|it, env| it.join(request, &join, env));
+        self.with_coordinator(|it, env| it.join(request, &join, env));
         Ok(())
     }
 
     fn sync(&mut self, request: RequestId, step: &Fields<'_>) -> Result<(), String> {
-        let is_left_out = self.nulls == Nulls::LeftOut && step.find("assignments").is_none();
-        let assignments = if is_left_out {
+        let is_omitted = self.nulls == NullFields::Omitted && step.find("assignments").is_none();
+        let assignments = if is_omitted {
             Vec::new()
         } else {
             named_bytes(step, "assignments", "member_id", "assignment")?
@@ -283,7 +292,7 @@ impl Driver {
             protocol: self.string(step, "protocol_name")?,
             assignments: &assignments,
         };
-        self.with(|it, env| it.sync(request, &sync, env));
+        self.with_coordinator(|it, env| it.sync(request, &sync, env));
         Ok(())
     }
 
@@ -291,15 +300,15 @@ impl Driver {
         let members = step.list("members")?.iter().map(|member| {
             let member = Fields::of(member)?;
             let member_id = match self.nulls {
-                Nulls::Written => member.string("member_id")?,
-                Nulls::LeftOut => self.string(&member, "member_id")?.unwrap_or_default(),
+                NullFields::Included => member.string("member_id")?,
+                NullFields::Omitted => self.string(&member, "member_id")?.unwrap_or_default(),
             };
             let instance_id = self.string(&member, "group_instance_id")?;
             Ok(LeavingMember { member_id, instance_id })
         });
         let members: Vec<_> = members.collect::<Result<_, String>>()?;
         let leave = LeaveGroup { group_id: step.string("group_id")?, members: &members };
-        self.with(|it, env| it.leave(request, &leave, env));
+        self.with_coordinator(|it, env| it.leave(request, &leave, env));
         Ok(())
     }
 
@@ -334,10 +343,10 @@ impl Driver {
                 _ => None,
             };
             let state = if message.is_some() { "Dead" } else { "" };
-            let is_silent = message.is_some() && version < 6;
-            let error = if is_silent { ErrorCode::None } else { error.code() };
+            let omits_error = message.is_some() && version < 6;
+            let error = if omits_error { ErrorCode::None } else { error.code() };
             json!({
-                "group_id": id, "error": error.name(), "error_message": message.filter(|_| !is_silent),
+                "group_id": id, "error": error.name(), "error_message": message.filter(|_| !omits_error),
                 "state": state, "protocol_type": "", "protocol_data": "", "members": [],
             })
         });

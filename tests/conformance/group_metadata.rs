@@ -1,10 +1,10 @@
 //! Which changes of the cluster metadata bump the group epoch and so trigger a rebalance.
 
-use crate::fields::{Fields, each_step, integer, same};
-use crate::group_shard::{Group, Kind, Member, Shard};
+use crate::fields::{Fields, check_eq, each_step, integer};
+use crate::group_shard::{Group, GroupType, Member, Shard};
 use crate::image::{Image, Topic, replicas, topic_id};
 use crate::pins;
-use crate::runner::{Outcome, Subject};
+use crate::runner::{Outcome, VectorSuite};
 use crate::value::optional_string;
 use kafka_coordination::group::{GroupChange, GroupUpdate, MetadataHash};
 use kafka_coordination::group_record::{
@@ -16,64 +16,65 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
 /// Vectors of one coordinator shard under metadata changes.
-pub(crate) const SUBJECT: Subject =
-    Subject { folder: "group_metadata", documentation: &[], replay };
+pub(crate) const SUITE: VectorSuite =
+    VectorSuite { folder: "group_metadata", excluded_files: &[], replay };
 
-const RACK_CHANGE: &str = "rack_change_without_topic_change";
-const EQUAL_HASH: &str = "streams_refresh_with_equal_hash";
+const RACK_CHANGE_DEFECT: &str = "rack_change_without_topic_change";
+const EQUAL_HASH_DEFECT: &str = "streams_refresh_with_equal_hash";
 const LEAVE_AFTER_FAILED_BUMP: &str = "streams_leave_after_failed_bump";
 
 fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
-    let windows = scenario.list("known_windows")?.iter();
+    // `known_windows` names the Kafka defects that the scenario triggers.
+    let known_defects = scenario.list("known_windows")?.iter();
     let mut replay = Replay {
         shard: Shard::new(),
-        windows: windows.filter_map(Value::as_str).collect(),
+        known_defects: known_defects.filter_map(Value::as_str).collect(),
         has_equal_hash: false,
-        rendered: BTreeMap::new(),
-        hashes_value: json!({}),
-        index_value: json!({}),
+        expected_groups: BTreeMap::new(),
+        expected_topic_hashes: json!({}),
+        expected_groups_by_topic: json!({}),
     };
     each_step(scenario, |op, step, expect| {
         replay.step(op, step, expect)?;
         replay.compare(expect)
     })?;
-    Ok(Outcome::AsKafka)
+    Ok(Outcome::MatchesKafka)
 }
 
 struct Replay<'a> {
     shard: Shard,
     /// The Kafka defects that the scenario is labelled with.
-    windows: BTreeSet<&'a str>,
+    known_defects: BTreeSet<&'a str>,
     /// Whether a refresh of a streams group computed an unchanged hash. Kafka does not record such
     /// a refresh, so the refresh deadlines of streams groups differ from then on.
     has_equal_hash: bool,
     /// The last expected state of each group, of the topic hash cache and of the groups-by-topic
     /// index.
-    rendered: BTreeMap<String, Value>,
-    hashes_value: Value,
-    index_value: Value,
+    expected_groups: BTreeMap<String, Value>,
+    expected_topic_hashes: Value,
+    expected_groups_by_topic: Value,
 }
 
 impl Replay<'_> {
     /// Fails unless the scenario is labelled with this Kafka defect.
-    fn require_defect(&self, window: &str) -> Result<(), String> {
-        let is_known = self.windows.contains(window);
-        if is_known { Ok(()) } else { Err(format!("{window} in a scenario without it")) }
+    fn require_defect(&self, defect: &str) -> Result<(), String> {
+        let is_known = self.known_defects.contains(defect);
+        if is_known { Ok(()) } else { Err(format!("{defect} in a scenario without it")) }
     }
 
     fn step(&mut self, op: &str, step: &Fields<'_>, expect: &Fields<'_>) -> Result<(), String> {
         self.shard.now = step.integer("now_ms")?;
         match op {
             "image" => self.image(step, expect),
-            "consumer_heartbeat" => self.heartbeat(Kind::Consumer, step, expect),
-            "share_heartbeat" => self.heartbeat(Kind::Share, step, expect),
+            "consumer_heartbeat" => self.heartbeat(GroupType::Consumer, step, expect),
+            "share_heartbeat" => self.heartbeat(GroupType::Share, step, expect),
             "streams_heartbeat" => self.streams_heartbeat(step, expect),
             "consumer_leave" | "share_leave" | "streams_leave" => self.leave(step, expect),
             "complete_regex_resolutions" => {
-                same("error", &expect.string("error")?, &"NONE")?;
+                check_eq("error", &expect.string("error")?, &"NONE")?;
                 let updates = self.shard.resolve()?;
                 let records = updates.iter().map(|(id, update)| self.record(id, update)).collect();
-                Self::records(expect, records)
+                Self::check_records(expect, records)
             }
             "advance_time" => self.advance_time(step, expect),
             "commit" => {
@@ -99,11 +100,11 @@ impl Replay<'_> {
         let mut touched = BTreeSet::new();
         for change in step.list("changes")? {
             let change = Fields::of(change)?;
-            apply(&mut image, &mut touched, &change)?;
-            change.all_read()?;
+            apply_change(&mut image, &mut touched, &change)?;
+            change.check_all_read()?;
         }
-        let before: BTreeMap<_, _> = ids(&self.shard.image);
-        let after: BTreeMap<_, _> = ids(&image);
+        let before: BTreeMap<_, _> = topic_names_by_id(&self.shard.image);
+        let after: BTreeMap<_, _> = topic_names_by_id(&image);
         let is_snapshot = step.boolean("from_snapshot")?;
         let is_created = |id: &&String| is_snapshot || !before.contains_key(*id);
         let created: BTreeSet<String> = after.keys().filter(is_created).cloned().collect();
@@ -111,16 +112,16 @@ impl Replay<'_> {
         let changed: BTreeSet<String> = created.iter().cloned().chain(touched).collect();
         let deleted = before.keys().filter(|id| !after.contains_key(*id));
         let deleted: BTreeSet<String> = deleted.cloned().collect();
-        same("created", expect.value("created_topic_ids")?, &json!(created))?;
-        same("changed", expect.value("changed_topic_ids")?, &json!(changed))?;
-        same("deleted", expect.value("deleted_topic_ids")?, &json!(deleted))?;
+        check_eq("created", expect.value("created_topic_ids")?, &json!(created))?;
+        check_eq("changed", expect.value("changed_topic_ids")?, &json!(changed))?;
+        check_eq("deleted", expect.value("deleted_topic_ids")?, &json!(deleted))?;
 
         let names = changed.iter().map(|id| &after[id]).chain(deleted.iter().map(|id| &before[id]));
         let names: BTreeSet<String> = names.cloned().collect();
         let racks = changed_racks(&self.shard.image, &image);
-        if self.shard.has_topic_on(&image, &racks, &names) {
-            self.require_defect(RACK_CHANGE)?;
-            pins::diverge(RACK_CHANGE);
+        if self.shard.has_topic_on_brokers(&image, &racks, &names) {
+            self.require_defect(RACK_CHANGE_DEFECT)?;
+            pins::report_divergence(RACK_CHANGE_DEFECT);
         }
         let groups = self.shard.update(image, created.len(), &names, &racks);
         let expected: BTreeSet<String> = expect
@@ -129,23 +130,23 @@ impl Replay<'_> {
             .filter_map(Value::as_str)
             .map(str::to_owned)
             .collect();
-        pins::same("refresh requested", &expected, &groups)
+        pins::check_eq("refresh requested", &expected, &groups)
     }
 
     fn heartbeat(
         &mut self,
-        kind: Kind,
+        kind: GroupType,
         step: &Fields<'_>,
         expect: &Fields<'_>,
     ) -> Result<(), String> {
         let (id, member_id) = (step.string("group_id")?, step.string("member_id")?);
         step.integer::<i32>("member_epoch")?;
-        let known = self.shard.groups.get(id).and_then(|group| group.members.get(member_id));
-        let mut member = known.cloned().unwrap_or_default();
+        let existing = self.shard.groups.get(id).and_then(|group| group.members.get(member_id));
+        let mut member = existing.cloned().unwrap_or_default();
         if let Some(names) = step.value("subscribed_topic_names")?.as_array() {
             member.names = names.iter().filter_map(Value::as_str).map(str::to_owned).collect();
         }
-        if kind == Kind::Consumer {
+        if kind == GroupType::Consumer {
             match optional_string(step.value("subscribed_topic_regex")?)? {
                 None => {}
                 Some("") => member.regex = None,
@@ -166,29 +167,30 @@ impl Replay<'_> {
                 records.push(json!({"type": "CONSUMER_GROUP_PARTITION_METADATA", "group_id": id, "value": null}));
             }
         }
-        self.step_result(id, update, records, expect)
+        self.check_heartbeat_result(id, update, records, expect)
     }
 
-    /// Compares `had_expired`, and returns whether the heartbeat passed member validation, which is
-    /// the host's job.
+    /// Compares whether the group's metadata had expired. Returns whether the heartbeat passed
+    /// member validation, which is the host's job.
     fn is_accepted(&self, id: &str, expect: &Fields<'_>) -> Result<bool, String> {
-        let is_streams = self.shard.groups.get(id).is_some_and(|group| group.kind == Kind::Streams);
+        let is_streams =
+            self.shard.groups.get(id).is_some_and(|group| group.kind == GroupType::Streams);
         if !(is_streams && self.has_equal_hash) {
             let had_expired = expect.value("had_expired")?;
-            pins::same("had expired", had_expired, &json!(self.shard.has_expired(id)))?;
+            pins::check_eq("had expired", had_expired, &json!(self.shard.has_expired(id)))?;
         }
         let is_accepted = expect.string("error")? == "NONE";
         if !is_accepted {
             expect.value("had_expired")?;
             expect.find("member_record_written");
-            pins::same("member epoch", expect.value("member_epoch")?, &Value::Null)?;
-            pins::same("bumped", &expect.boolean("group_epoch_bumped")?, &false)?;
-            Self::records(expect, Vec::new())?;
+            pins::check_eq("member epoch", expect.value("member_epoch")?, &Value::Null)?;
+            pins::check_eq("bumped", &expect.boolean("group_epoch_bumped")?, &false)?;
+            Self::check_records(expect, Vec::new())?;
         }
         Ok(is_accepted)
     }
 
-    fn step_result(
+    fn check_heartbeat_result(
         &self,
         id: &str,
         update: Option<GroupUpdate>,
@@ -197,16 +199,16 @@ impl Replay<'_> {
     ) -> Result<(), String> {
         expect.value("had_expired")?;
         let bumped = update.is_some_and(|update| update.is_bump());
-        pins::same("bumped", &expect.boolean("group_epoch_bumped")?, &bumped)?;
+        pins::check_eq("bumped", &expect.boolean("group_epoch_bumped")?, &bumped)?;
         let epoch = self.shard.groups.get(id).map(|group| group.epoch);
-        pins::same("member epoch", expect.value("member_epoch")?, &json!(epoch))?;
-        Self::records(expect, records)
+        pins::check_eq("member epoch", expect.value("member_epoch")?, &json!(epoch))?;
+        Self::check_records(expect, records)
     }
 
     fn streams_heartbeat(&mut self, step: &Fields<'_>, expect: &Fields<'_>) -> Result<(), String> {
         let (id, member_id) = (step.string("group_id")?, step.string("member_id")?);
         step.integer::<i32>("member_epoch")?;
-        let topology = topology(step.value("topology")?)?;
+        let topology = required_topics(step.value("topology")?)?;
         if !self.is_accepted(id, expect)? {
             return Ok(());
         }
@@ -231,8 +233,8 @@ impl Replay<'_> {
             && had_expired == Some(true)
             && update.is_some_and(|update| !update.is_bump())
         {
-            self.require_defect(EQUAL_HASH)?;
-            pins::deviate(EQUAL_HASH);
+            self.require_defect(EQUAL_HASH_DEFECT)?;
+            pins::report_deviation(EQUAL_HASH_DEFECT);
             self.has_equal_hash = true;
         }
         let group = self.shard.groups.get_mut(id).ok_or("no group")?;
@@ -240,15 +242,15 @@ impl Replay<'_> {
         group.configs = configs.unwrap_or_else(|| group.configs.clone());
         let bump = update.filter(GroupUpdate::is_bump);
         let records = bump.map(|update| self.record(id, &update)).into_iter().collect();
-        self.step_result(id, update, records, expect)
+        self.check_heartbeat_result(id, update, records, expect)
     }
 
-    /// Marks the scenario as diverged if this leave triggers the Kafka defect
+    /// Stops the comparison with Kafka if this leave triggers the Kafka defect
     /// `LEAVE_AFTER_FAILED_BUMP`.
     fn detect_leave_defect(&mut self, id: &str, member: &str) -> Result<(), String> {
         if !pins::has_diverged() && self.shard.leave_masks_rolled_back_refresh(id, member) {
             self.require_defect(LEAVE_AFTER_FAILED_BUMP)?;
-            pins::diverge(LEAVE_AFTER_FAILED_BUMP);
+            pins::report_divergence(LEAVE_AFTER_FAILED_BUMP);
         }
         Ok(())
     }
@@ -262,10 +264,10 @@ impl Replay<'_> {
         expect.find("member_record_written");
         self.detect_leave_defect(id, member_id)?;
         let update = self.shard.leave(id, member_id)?;
-        pins::same("bumped", &expect.boolean("group_epoch_bumped")?, &update.is_some())?;
-        pins::same("member epoch", expect.value("member_epoch")?, &json!(-1))?;
+        pins::check_eq("bumped", &expect.boolean("group_epoch_bumped")?, &update.is_some())?;
+        pins::check_eq("member epoch", expect.value("member_epoch")?, &json!(-1))?;
         let records = update.map(|update| self.record(id, &update)).into_iter().collect();
-        Self::records(expect, records)
+        Self::check_records(expect, records)
     }
 
     fn advance_time(&mut self, step: &Fields<'_>, expect: &Fields<'_>) -> Result<(), String> {
@@ -277,12 +279,12 @@ impl Replay<'_> {
                 records.push(self.record(&id, &update));
             }
         }
-        Self::records(expect, records)
+        Self::check_records(expect, records)
     }
 
     fn load(&mut self, step: &Fields<'_>) -> Result<(), String> {
         let id = step.string("group_id")?;
-        let mut group = Group::new(Kind::Consumer);
+        let mut group = Group::new(GroupType::Consumer);
         group.epoch = step.integer("group_epoch")?;
         group.hash = MetadataHash::from_i64(integer(step.value("metadata_hash")?)?);
         group.has_legacy_record = step.boolean("legacy_subscription_record")?;
@@ -294,7 +296,7 @@ impl Replay<'_> {
             group
                 .members
                 .insert(member.string("member_id")?.to_owned(), Member { names, regex: None });
-            member.all_read()?;
+            member.check_all_read()?;
         }
         self.shard.groups.insert(id.to_owned(), group);
         self.shard.load(id);
@@ -302,14 +304,14 @@ impl Replay<'_> {
         Ok(())
     }
 
-    fn records(expect: &Fields<'_>, records: Vec<Value>) -> Result<(), String> {
+    fn check_records(expect: &Fields<'_>, records: Vec<Value>) -> Result<(), String> {
         // Kafka orders the records of different groups by a hash map.
         let by_group = |mut records: Vec<Value>| {
             records.sort_by_key(|record| record["group_id"].to_string());
             records
         };
         let expected = expect.find("records").map_or(Ok(Vec::new()), list)?;
-        pins::same("records", &by_group(expected), &by_group(records))
+        pins::check_eq("records", &by_group(expected), &by_group(records))
     }
 
     /// Returns the group metadata record of an update, in the JSON of the vectors.
@@ -319,15 +321,15 @@ impl Replay<'_> {
         let mut bytes = Vec::new();
         let mut value = json!({"epoch": epoch, "metadata_hash": metadata_hash.to_string()});
         let record_type = match group.kind {
-            Kind::Consumer => {
+            GroupType::Consumer => {
                 ConsumerGroupMetadataValue { epoch, metadata_hash }.encode(&mut bytes);
                 "CONSUMER_GROUP_METADATA"
             }
-            Kind::Share => {
+            GroupType::Share => {
                 ShareGroupMetadataValue { epoch, metadata_hash }.encode(&mut bytes);
                 "SHARE_GROUP_METADATA"
             }
-            Kind::Streams => {
+            GroupType::Streams => {
                 let record = StreamsGroupMetadataValue {
                     epoch,
                     metadata_hash,
@@ -359,26 +361,26 @@ impl Replay<'_> {
         let expected = expect.list("changed_groups")?;
         for group in expected {
             let id = group["group_id"].as_str().ok_or("no group id")?;
-            self.rendered.insert(id.to_owned(), group.clone());
+            self.expected_groups.insert(id.to_owned(), group.clone());
         }
-        let ids = self.rendered.keys().chain(self.shard.groups.keys());
+        let ids = self.expected_groups.keys().chain(self.shard.groups.keys());
         for id in ids.collect::<BTreeSet<_>>() {
-            let mut expected = self.rendered.get(id).cloned().unwrap_or_default();
-            let mut actual = self.shard.rendered(id);
+            let mut expected = self.expected_groups.get(id).cloned().unwrap_or_default();
+            let mut actual = self.shard.group_value(id);
             if self.has_equal_hash && actual.get("required_topics").is_some() {
-                pins::output("refresh deadline", &actual["refresh_deadline"]);
-                for rendered in [&mut expected, &mut actual] {
-                    rendered["refresh_deadline"] = Value::Null;
-                    rendered["has_expired"] = Value::Null;
+                pins::record_output("refresh deadline", &actual["refresh_deadline"]);
+                for group in [&mut expected, &mut actual] {
+                    group["refresh_deadline"] = Value::Null;
+                    group["has_expired"] = Value::Null;
                 }
             }
-            pins::same("group", &expected, &actual)?;
+            pins::check_eq("group", &expected, &actual)?;
         }
-        let (hashes, index) = (self.shard.hashes_value(), self.shard.index_value());
-        replace(&mut self.hashes_value, expect.value("topic_hash_cache")?);
-        replace(&mut self.index_value, expect.value("groups_by_topics")?);
-        pins::same("topic hashes", &self.hashes_value, &hashes)?;
-        pins::same("groups by topics", &self.index_value, &index)
+        let (hashes, index) = (self.shard.hashes_value(), self.shard.groups_by_topic_value());
+        replace_unless_null(&mut self.expected_topic_hashes, expect.value("topic_hash_cache")?);
+        replace_unless_null(&mut self.expected_groups_by_topic, expect.value("groups_by_topics")?);
+        pins::check_eq("topic hashes", &self.expected_topic_hashes, &hashes)?;
+        pins::check_eq("groups by topics", &self.expected_groups_by_topic, &index)
     }
 }
 
@@ -387,13 +389,13 @@ fn list(value: &Value) -> Result<Vec<Value>, String> {
 }
 
 /// Replaces the expected state with `value`, unless it is `null`, which means unchanged.
-fn replace(rendered: &mut Value, value: &Value) {
+fn replace_unless_null(expected: &mut Value, value: &Value) {
     if !value.is_null() {
-        rendered.clone_from(value);
+        expected.clone_from(value);
     }
 }
 
-fn apply(
+fn apply_change(
     image: &mut Image,
     touched: &mut BTreeSet<String>,
     change: &Fields<'_>,
@@ -440,7 +442,7 @@ fn apply(
 }
 
 /// Maps topic ids, in the hexadecimal format of the vectors, to topic names.
-fn ids(image: &Image) -> BTreeMap<String, String> {
+fn topic_names_by_id(image: &Image) -> BTreeMap<String, String> {
     let topics = image.topics.iter();
     topics.map(|(name, topic)| (format!("{:032x}", topic.id.as_u128()), name.clone())).collect()
 }
@@ -453,7 +455,7 @@ fn changed_racks(before: &Image, after: &Image) -> Vec<i32> {
 }
 
 /// The topics that a topology requires.
-fn topology(value: &Value) -> Result<Option<BTreeSet<String>>, String> {
+fn required_topics(value: &Value) -> Result<Option<BTreeSet<String>>, String> {
     if value.is_null() {
         return Ok(None);
     }
@@ -463,7 +465,7 @@ fn topology(value: &Value) -> Result<Option<BTreeSet<String>>, String> {
     for list in ["source_topics", "repartition_source_topics", "state_changelog_topics"] {
         required.extend(topology.list(list)?.iter().filter_map(Value::as_str).map(str::to_owned));
     }
-    topology.all_read()?;
+    topology.check_all_read()?;
     Ok(Some(required))
 }
 
@@ -471,7 +473,7 @@ fn assignment_configs(list: &[Value]) -> Result<Vec<AssignmentConfig>, String> {
     let configs = list.iter().map(|config| {
         let config = Fields::of(config)?;
         let (key, value) = (config.string("key")?.to_owned(), config.string("value")?.to_owned());
-        config.all_read()?;
+        config.check_all_read()?;
         Ok(AssignmentConfig { key, value })
     });
     configs.collect()

@@ -5,17 +5,17 @@ mod defects;
 mod kafka;
 mod values;
 
-use crate::fields::{Fields, integer, same};
+use crate::fields::{Fields, check_eq, integer};
 use crate::group_consumer::{StubAssignor, group_value, partitions_of};
-use crate::group_deviations::{Output, clear_stale_assignments, compare_or_pin};
-use crate::group_driver::{Driver, Nulls, strings};
+use crate::group_deviations::{OutputPair, clear_stale_assignments, compare_or_pin};
+use crate::group_driver::{Driver, NullFields, strings};
 use crate::group_protocol;
 use crate::group_records;
 use crate::image::topic_id;
 use crate::pins;
-use crate::runner::{Outcome, Subject};
+use crate::runner::{Outcome, VectorSuite};
 use defects::Step;
-use kafka::Shard;
+use kafka::KafkaState;
 use kafka_coordination::group::offsets::{
     Caller, CommitOffsets, FetchOffsets, OffsetToCommit, OffsetToFetch,
 };
@@ -29,13 +29,14 @@ use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
 use std::mem::take;
 use values::{
-    classic_value, consumer_member_value, mixed_response, remove_duplicates, sort_member_records,
-    without_defaults,
+    classic_value, consumer_member_value, remove_duplicates, response_with_assignment_value,
+    sort_member_records, without_defaults,
 };
 
 /// Vectors of a shard with all group types, of the embedded consumer protocol, and of the mapping
 /// from group ids to partitions.
-pub(crate) const SUBJECT: Subject = Subject { folder: "group_moves", documentation: &[], replay };
+pub(crate) const SUITE: VectorSuite =
+    VectorSuite { folder: "group_moves", excluded_files: &[], replay };
 
 /// The default of `offsets.commit.timeout.ms`.
 const COMMIT_TIMEOUT_MS: i64 = 5_000;
@@ -46,8 +47,8 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     }
     if let Some(Value::String(group_id)) = scenario.find("group_id") {
         let partition = partition_of(group_id, scenario.integer("partitions")?);
-        same("partition", &scenario.integer("expect")?, &partition)?;
-        return Ok(Outcome::AsKafka);
+        check_eq("partition", &scenario.integer("expect")?, &partition)?;
+        return Ok(Outcome::MatchesKafka);
     }
     Replay::run(scenario)
 }
@@ -80,22 +81,23 @@ impl Replay {
             .with_consumer_group_max_size(size(config_value("group.consumer.max.size")?))
             .with_consumer_migration_policy(policy)
             .with_consumer_assignment_interval_ms(interval, (0, 15_000))
-            .with_consumer_assignors(vec![StubAssignor::block()]);
-        configs.all_read()?;
+            .with_consumer_assignors(vec![StubAssignor::default_assignor()]);
+        configs.check_all_read()?;
         for field in ["note", "repaired"] {
             scenario.find(field);
         }
-        let driver = Driver::new(config, Nulls::LeftOut, mixed_response);
+        let driver = Driver::new(config, NullFields::Omitted, response_with_assignment_value);
         let mut replay = Self { driver, is_ready: true };
         group_records::check(scenario.value("steps")?, false)?;
+        // `known_windows` names the Kafka defects that the scenario triggers.
         let (labels, steps) = (scenario.list("known_windows")?, scenario.list("steps")?);
-        let mut before = Shard::default();
+        let mut before = KafkaState::default();
         for (number, step) in steps.iter().enumerate() {
-            let failed = |error| format!("step {number} ({}): {error}", step["op"]);
+            let add_step_context = |error| format!("step {number} ({}): {error}", step["op"]);
             let after = before.after(step);
             let steps = &steps[..=number];
-            let unlabelled = replay.driver.deviation_in(steps, COMMIT_TIMEOUT_MS);
-            let expect = replay.step(step).map_err(failed)?;
+            let unlabelled_deviation = replay.driver.possible_deviation(steps, COMMIT_TIMEOUT_MS);
+            let expect = replay.step(step).map_err(add_step_context)?;
             let mut outputs = replay.outputs(&expect, &after);
             let step = Step { labels, steps, before: &before, after: &after };
             let [(_, expected, actual), ..] = &mut outputs;
@@ -103,14 +105,15 @@ impl Replay {
                 && expected != actual
                 && let Some((rule, error)) = step.fixed_error()
             {
-                pins::deviate(rule);
+                pins::report_deviation(rule);
                 expected[0]["error"] = error.into();
             }
-            compare_or_pin(&outputs, || step.defect().or(unlabelled)).map_err(failed)?;
-            expect.all_read().map_err(failed)?;
+            compare_or_pin(&outputs, || step.defect().or(unlabelled_deviation))
+                .map_err(add_step_context)?;
+            expect.check_all_read().map_err(add_step_context)?;
             before = after;
         }
-        Ok(Outcome::AsKafka)
+        Ok(Outcome::MatchesKafka)
     }
 
     /// Runs a step. Returns its expected outputs.
@@ -118,33 +121,38 @@ impl Replay {
         let step = &Fields::of(step)?;
         let op = step.string("op")?;
         self.driver.prepare(step)?;
-        let goal: i64 = step.integer("now_ms")?;
+        let target_ms: i64 = step.integer("now_ms")?;
         if op == "advance" {
             step.integer::<i64>("ms")?;
             // The program that recorded these vectors fires timers with equal deadlines in name
             // order. Kafka and the crate fire them in scheduling order, which the other vectors
             // check. After the scenario has diverged, the crate's order is used.
-            self.driver.advance(goal, |groups| {
+            self.driver.advance(target_ms, |groups| {
                 if !pins::has_diverged() {
                     groups.inspect().order_timers_by_name();
                 }
             });
         } else {
-            same("now_ms", &goal, &self.driver.now)?;
-            if let Some(request) = self.driver.operate(op, step)? {
-                self.operate(op, request, step)?;
+            check_eq("now_ms", &target_ms, &self.driver.now)?;
+            if let Some(request) = self.driver.run_operation(op, step)? {
+                self.run_operation(op, request, step)?;
             }
             self.is_ready &= op != "unload";
         }
         if step.find("expect_fixed").is_some() {
-            pins::deviate("classic_session_after_load");
+            pins::report_deviation("classic_session_after_load");
         }
-        let expect = step.find("expect").map_or_else(|| Ok(Fields::none()), Fields::of);
-        step.all_read()?;
+        let expect = step.find("expect").map_or_else(|| Ok(Fields::empty()), Fields::of);
+        step.check_all_read()?;
         expect
     }
 
-    fn operate(&mut self, op: &str, request: RequestId, step: &Fields<'_>) -> Result<(), String> {
+    fn run_operation(
+        &mut self,
+        op: &str,
+        request: RequestId,
+        step: &Fields<'_>,
+    ) -> Result<(), String> {
         match op {
             "consumer_heartbeat" => self.consumer_heartbeat(request, step)?,
             "commit_offset" => {
@@ -164,7 +172,7 @@ impl Replay {
                 };
                 let (group_id, offsets) = (step.string("group_id")?, &[offset]);
                 let commit = CommitOffsets { group_id, caller, retention_ms: None, offsets };
-                self.driver.with(|it, env| it.commit_offsets(request, &commit, env));
+                self.driver.with_coordinator(|it, env| it.commit_offsets(request, &commit, env));
             }
             "fetch_offset" => {
                 let topic_id = TopicId::ZERO;
@@ -176,7 +184,7 @@ impl Replay {
                     require_stable: false,
                     partitions: Some(&[OffsetToFetch { topic, topic_id, partition }]),
                 };
-                self.driver.with(|it, env| it.fetch_offsets(request, &fetch, env));
+                self.driver.with_coordinator(|it, env| it.fetch_offsets(request, &fetch, env));
                 if !self.is_ready {
                     // The vectors omit the response of a shard that is not loaded.
                     self.driver.responses.pop();
@@ -195,10 +203,10 @@ impl Replay {
         step.find("load_failed");
         let mode = step.string("log")?;
         if mode != "full" {
-            let mut later = BTreeSet::new();
+            let mut later_keys = BTreeSet::new();
             for record in self.driver.log.iter_mut().rev() {
                 record.take_if(|(key, value)| {
-                    !later.insert(key.clone()) || value.is_none() && mode != "compacted"
+                    !later_keys.insert(key.clone()) || value.is_none() && mode != "compacted"
                 });
             }
         }
@@ -211,14 +219,14 @@ impl Replay {
     fn change_topic(&mut self, op: &str, step: &Fields<'_>) -> Result<(), String> {
         let name = step.string("topic")?;
         let mut delta = ImageDelta::new(self.driver.image.offset() + 10);
-        let known = self
+        let existing = self
             .driver
             .image
             .topic_by_name(name)
             .map(|topic| (topic.id(), topic.partition_count()));
         let (id, first) = match op {
             "create_topic" => (topic_id(step.string("id")?)?, 0),
-            _ => known.ok_or("no such topic")?,
+            _ => existing.ok_or("no such topic")?,
         };
         if op == "create_topic" {
             delta.create_topic(id, name);
@@ -233,7 +241,7 @@ impl Replay {
         }
         let changes = self.driver.image.apply(&delta).map_err(|error| error.to_string())?;
         if self.driver.owns_shard {
-            self.driver.with(|it, env| it.image_changed(&changes, env));
+            self.driver.with_coordinator(|it, env| it.image_changed(&changes, env));
         }
         Ok(())
     }
@@ -264,9 +272,9 @@ impl Replay {
             client_host: "/10.0.0.1",
             version: step.integer("version")?,
         };
-        self.driver.with(|it, env| {
+        self.driver.with_coordinator(|it, env| {
             if it.inspect().end_resolution_backoff(heartbeat.group_id, env) {
-                pins::deviate("resolution_backoff");
+                pins::report_deviation("resolution_backoff");
             }
             it.consumer_heartbeat(request, &heartbeat, env);
         });
@@ -275,20 +283,22 @@ impl Replay {
 
     fn resolve(&mut self) {
         for (group, regexes) in take(&mut self.driver.resolutions) {
-            let found = regexes.iter().map(|regex| {
-                let whole = regex::Regex::new(&format!("^(?:{regex})$")).expect("it compiles");
+            let matched_topics = regexes.iter().map(|regex| {
+                let anchored = regex::Regex::new(&format!("^(?:{regex})$")).expect("it compiles");
                 let names = self.driver.image.topics().map(|topic| topic.name().to_owned());
-                (&**regex, names.filter(|name| whole.is_match(name)).collect::<Vec<_>>())
+                (&**regex, names.filter(|name| anchored.is_match(name)).collect::<Vec<_>>())
             });
-            let found: Vec<_> = found.collect();
-            let names = found.iter().map(|(_, names)| names.iter().map(String::as_str).collect());
+            let matched_topics: Vec<_> = matched_topics.collect();
+            let names =
+                matched_topics.iter().map(|(_, names)| names.iter().map(String::as_str).collect());
             let names: Vec<Vec<&str>> = names.collect();
-            let topics = found.iter().zip(&names).map(|((string, _), names)| (*string, &**names));
+            let topics =
+                matched_topics.iter().zip(&names).map(|((string, _), names)| (*string, &**names));
             let topics: Vec<_> = topics.collect();
             let (image_offset, started) =
                 (self.driver.image.offset(), Timestamp::from_millis(self.driver.now));
             let resolved = ResolvedExpressions { image_offset, started, topics: &topics };
-            self.driver.with(|it, env| it.resolved(&group, Some(&resolved), env));
+            self.driver.with_coordinator(|it, env| it.resolved(&group, Some(&resolved), env));
         }
     }
 
@@ -326,7 +336,7 @@ impl Replay {
     }
 
     /// Returns the expected and actual outputs of a step, the responses first.
-    fn outputs(&mut self, expect: &Fields<'_>, kafka: &Shard) -> [Output; 5] {
+    fn outputs(&mut self, expect: &Fields<'_>, kafka: &KafkaState) -> [OutputPair; 5] {
         let sorted = |responses: &[Value]| {
             let mut responses: Vec<Value> = responses.iter().map(without_defaults).collect();
             responses.sort_by_key(|response| response["request"].as_str().map(str::to_owned));
@@ -337,17 +347,17 @@ impl Replay {
         for response in &mut responses {
             clear_stale_assignments(response);
             if remove_duplicates(response) {
-                pins::deviate("twice_after_failed_write");
+                pins::report_deviation("twice_after_failed_write");
             }
         }
-        // `Shard::after` has already applied these two patches to `kafka`.
+        // `KafkaState::after` has already applied these two patches to `kafka`.
         expect.find("timers");
         expect.find("groups");
         let (mut timers, groups) = self.state();
         let mut kafka_timers = kafka.timers.clone();
         if !pins::has_diverged() {
             for timers in [&mut kafka_timers, &mut timers] {
-                timers.retain(|name, _| kafka.is_needed(name));
+                timers.retain(|name, _| kafka.is_required_timer(name));
             }
         }
         let records = |records| Value::from(sort_member_records(records));
@@ -355,7 +365,11 @@ impl Replay {
         [
             ("answers", sorted(&responses), sorted(&take(&mut driver.responses))),
             ("records", records(list("records")), records(take(&mut driver.records))),
-            ("refused", records(list("refused_records")), records(take(&mut driver.refused))),
+            (
+                "refused",
+                records(list("refused_records")),
+                records(take(&mut driver.rejected_records)),
+            ),
             (
                 "groups",
                 without_defaults(&kafka.groups.clone().into()),
@@ -371,7 +385,7 @@ impl Replay {
         if !self.driver.owns_shard {
             return (timers, groups);
         }
-        let mut set = |name: String, at: Option<Monotonic>| {
+        let mut add_timer = |name: String, at: Option<Monotonic>| {
             if let Some(at) = at {
                 timers.insert(name, at.as_millis().into());
             }
@@ -379,14 +393,14 @@ impl Replay {
         for group in self.driver.coordinator.inspect().classic() {
             let id = group.group_id;
             for member in &group.members {
-                set(format!("heartbeat/{id}/{}", member.member_id), member.session);
+                add_timer(format!("heartbeat/{id}/{}", member.member_id), member.session);
             }
             for &(pending, at) in &group.pending {
-                set(format!("heartbeat/{id}/{pending}"), at);
+                add_timer(format!("heartbeat/{id}/{pending}"), at);
             }
             let is_joining = group.state.name() == "PreparingRebalance";
             let phase = if is_joining { "join" } else { "sync" };
-            set(format!("{phase}/{id}"), group.phase);
+            add_timer(format!("{phase}/{id}"), group.phase);
             groups.insert(id.to_owned(), classic_value(&group));
         }
         let inspect = self.driver.coordinator.inspect();
@@ -396,11 +410,14 @@ impl Replay {
             for member in inspect.consumer_members(&id) {
                 let name = &member.member_id;
                 let is_unrevoked = member.assignment.state == MemberState::Unrevoked;
-                set(format!("session/{id}/{name}"), member.session);
-                set(format!("rebalance/{id}/{name}"), member.rebalance.filter(|_| is_unrevoked));
+                add_timer(format!("session/{id}/{name}"), member.session);
+                add_timer(
+                    format!("rebalance/{id}/{name}"),
+                    member.rebalance.filter(|_| is_unrevoked),
+                );
                 if member.classic.is_some() {
-                    set(format!("join/{id}/{name}"), member.join);
-                    set(format!("sync/{id}/{name}"), member.sync);
+                    add_timer(format!("join/{id}/{name}"), member.join);
+                    add_timer(format!("sync/{id}/{name}"), member.sync);
                 }
                 members.insert(name.to_string(), consumer_member_value(&member));
             }

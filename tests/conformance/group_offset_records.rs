@@ -1,8 +1,8 @@
 //! The records of committed offsets, field by field.
 
-use crate::fields::{Fields, same};
+use crate::fields::{Fields, check_eq};
 use crate::pins;
-use crate::runner::{Outcome, Subject};
+use crate::runner::{Outcome, VectorSuite};
 use crate::transaction_records::{bytes_of, hex};
 use kafka_coordination::group_record::{
     GroupRecord, GroupRecordError, OffsetCommitKey, OffsetCommitValue, Text,
@@ -10,22 +10,22 @@ use kafka_coordination::group_record::{
 use kafka_coordination::{Timestamp, TopicId};
 use serde_json::{Value, json};
 
-pub(crate) const SUBJECT: Subject =
-    Subject { folder: "group_offset_records", documentation: &[], replay };
+pub(crate) const SUITE: VectorSuite =
+    VectorSuite { folder: "group_offset_records", excluded_files: &[], replay };
 
 fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     if let Some(fields) = scenario.find("encode") {
         let cannot_write = scenario.find("error").is_some();
         match encode(fields)? {
-            None => same("whether it can be written", &true, &cannot_write)?,
+            None => check_eq("whether it can be written", &true, &cannot_write)?,
             Some((key, value)) => {
-                same("key", &scenario.string("key_bytes")?, &hex(&key).as_str())?;
+                check_eq("key", &scenario.string("key_bytes")?, &hex(&key).as_str())?;
                 let value = value.map_or(Value::Null, |value| json!(hex(&value)));
-                same("value", scenario.value("value_bytes")?, &value)?;
+                check_eq("value", scenario.value("value_bytes")?, &value)?;
             }
         }
         if cannot_write {
-            return Ok(Outcome::AsKafka);
+            return Ok(Outcome::MatchesKafka);
         }
     }
     let key = bytes_of(scenario.string("key_bytes")?)?;
@@ -33,29 +33,29 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let record = GroupRecord::decode(&key, value.as_deref());
     let expected = scenario.value("decode")?;
     if has_short_topic_id(scenario.value("value_bytes")?, expected) {
-        same("read", &Err(GroupRecordError::Truncated), &record)?;
-        pins::deviate("truncated topic id");
-        return Ok(Outcome::AsKafka);
+        check_eq("read", &Err(GroupRecordError::Truncated), &record)?;
+        pins::report_deviation("truncated topic id");
+        return Ok(Outcome::MatchesKafka);
     }
     let actual = match &record {
         Ok(GroupRecord::OffsetCommit { key, value }) => {
-            rendered("OFFSET_COMMIT", key, value.as_ref(), expected)
+            record_value("OFFSET_COMMIT", key, value.as_ref(), expected)
         }
         Ok(GroupRecord::LegacyOffsetCommit { key, value }) => {
-            rendered("LEGACY_OFFSET_COMMIT", key, value.as_ref(), expected)
+            record_value("LEGACY_OFFSET_COMMIT", key, value.as_ref(), expected)
         }
         Ok(other) => return Err(format!("read as {other:?}")),
         Err(GroupRecordError::KeyType { .. }) => json!({"error": "UNKNOWN_TYPE"}),
         Err(_) => json!({"error": "CORRUPT"}),
     };
-    same("read", expected, &actual)?;
+    check_eq("read", expected, &actual)?;
     if let Ok(record) = record {
         let mut reencoded = Vec::new();
         record.encode_key(&mut reencoded).map_err(|error| error.to_string())?;
         // Trailing bytes are ignored.
-        same("the key that was read", &hex(&reencoded), &hex(&key[..reencoded.len()]))?;
+        check_eq("the key that was read", &hex(&reencoded), &hex(&key[..reencoded.len()]))?;
     }
-    Ok(Outcome::AsKafka)
+    Ok(Outcome::MatchesKafka)
 }
 
 /// Whether Kafka has read the topic id beyond the size of its tagged field.
@@ -95,14 +95,16 @@ fn encode(fields: &Value) -> Result<Option<Record>, String> {
         return Ok(Some((key_bytes, None)));
     }
     let value = Fields::of(value)?;
-    let number = |name, missing| value.find(name).and_then(Value::as_i64).unwrap_or(missing);
+    let integer_or = |name, missing| value.find(name).and_then(Value::as_i64).unwrap_or(missing);
     let topic_id = value.find("topic_id").and_then(Value::as_str).unwrap_or("0");
     let offset = OffsetCommitValue {
         offset: value.integer("offset")?,
-        leader_epoch: i32::try_from(number("leader_epoch", -1)).ok().filter(|&epoch| epoch != -1),
+        leader_epoch: i32::try_from(integer_or("leader_epoch", -1))
+            .ok()
+            .filter(|&epoch| epoch != -1),
         metadata: value.string("metadata")?.into(),
         commit_time: Timestamp::from_millis(value.integer("commit_ms")?),
-        expire_time: Some(number("expire_ms", -1))
+        expire_time: Some(integer_or("expire_ms", -1))
             .filter(|&ms| ms != -1)
             .map(Timestamp::from_millis),
         topic_id: TopicId::from_u128(
@@ -110,13 +112,13 @@ fn encode(fields: &Value) -> Result<Option<Record>, String> {
         ),
     };
     let mut value_bytes = Vec::new();
-    let version = i16::try_from(number("version", 0)).map_err(|error| error.to_string())?;
+    let version = i16::try_from(integer_or("version", 0)).map_err(|error| error.to_string())?;
     let written = offset.encode(version, &mut value_bytes);
     Ok(written.is_ok().then_some((key_bytes, Some(value_bytes))))
 }
 
 /// Converts a record to the JSON of the vectors. The version is copied from `expected`.
-fn rendered(
+fn record_value(
     key_type: &str,
     key: &OffsetCommitKey<'_>,
     value: Option<&OffsetCommitValue<'_>>,
@@ -124,18 +126,18 @@ fn rendered(
 ) -> Value {
     let string = |string: Text<'_>| string.to_string();
     let value = value.map(|value| {
-        let mut rendered = json!({
+        let mut json_value = json!({
             "version": expected["value"]["version"],
             "offset": value.offset,
             "metadata": string(value.metadata),
             "commit_ms": value.commit_time.as_millis(),
         });
         if key_type == "OFFSET_COMMIT" {
-            rendered["leader_epoch"] = json!(value.leader_epoch.unwrap_or(-1));
-            rendered["expire_ms"] = json!(value.expire_time.map_or(-1, Timestamp::as_millis));
-            rendered["topic_id"] = json!(format!("{:032x}", value.topic_id.as_u128()));
+            json_value["leader_epoch"] = json!(value.leader_epoch.unwrap_or(-1));
+            json_value["expire_ms"] = json!(value.expire_time.map_or(-1, Timestamp::as_millis));
+            json_value["topic_id"] = json!(format!("{:032x}", value.topic_id.as_u128()));
         }
-        rendered
+        json_value
     });
     json!({
         "key": {

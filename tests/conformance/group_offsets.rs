@@ -4,10 +4,10 @@
 mod responses;
 mod state;
 
-use crate::fields::{Fields, same};
+use crate::fields::{Fields, check_eq};
 use crate::group_views::with_view;
 use crate::pins;
-use crate::runner::{Outcome, Subject};
+use crate::runner::{Outcome, VectorSuite};
 use crate::transaction_records::{bytes_of, hex};
 use kafka_coordination::group::offsets::{
     Caller, CommitOffsets, FetchOffsets, OffsetToCommit, OffsetToFetch, Offsets, OffsetsConfig,
@@ -19,8 +19,8 @@ use kafka_coordination::{ErrorCode, Monotonic, RequestId, Timestamp, TopicId};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-pub(crate) const SUBJECT: Subject =
-    Subject { folder: "group_offsets", documentation: &[], replay: Replay::run };
+pub(crate) const SUITE: VectorSuite =
+    VectorSuite { folder: "group_offsets", excluded_files: &[], replay: Replay::run };
 
 /// The error of writes that are rolled back. A request that is the only one in its write gets a
 /// different error code.
@@ -28,7 +28,7 @@ const WRITE_ERROR: ErrorCode = ErrorCode::MessageTooLarge;
 
 /// A record or marker in the log of the vectors.
 #[derive(Clone, Debug)]
-enum Entry {
+enum LogEntry {
     Record { producer_id: Option<i64>, key: String, value: Option<String> },
     Marker { producer_id: i64, commit: bool },
 }
@@ -61,27 +61,27 @@ fn simple_group() -> &'static Value {
 
 struct Replay<'a> {
     config: OffsetsConfig,
-    machine: Offsets,
+    state_machine: Offsets,
     groups: BTreeMap<&'a str, Group<'a>>,
     /// The view of each group as of the high watermark.
-    replicated: BTreeMap<&'a str, &'a Value>,
-    log: BTreeMap<i64, Entry>,
+    committed_views: BTreeMap<&'a str, &'a Value>,
+    log: BTreeMap<i64, LogEntry>,
     /// The write in flight, with the entries that it has appended.
-    write_in_flight: Option<(GroupWriteId, Vec<(i64, Entry)>)>,
+    write_in_flight: Option<(GroupWriteId, Vec<(i64, LogEntry)>)>,
     /// The records that steps are expected to write, by offset, until they are polled.
-    to_write: VecDeque<BTreeMap<i64, Entry>>,
+    expected_writes: VecDeque<BTreeMap<i64, LogEntry>>,
     /// The log end offset that is reported to the state machine.
-    end: i64,
+    log_end_offset: i64,
     pending_requests: BTreeMap<u64, PendingRequest<'a>>,
-    requests: u64,
+    request_count: u64,
     /// The member id of each offset commit, by request id.
-    members: BTreeMap<u64, &'a str>,
+    member_ids_by_request: BTreeMap<u64, &'a str>,
     /// The member whose session the current step has renewed.
-    renewed: Option<String>,
+    renewed_member: Option<String>,
     /// The expected committed offsets, by group, topic and partition.
     committed: BTreeMap<String, &'a Value>,
     /// The expected pending transactional offsets, by producer id, group, topic and partition.
-    staged: BTreeMap<String, &'a Value>,
+    pending_offsets: BTreeMap<String, &'a Value>,
 }
 
 impl<'a> Replay<'a> {
@@ -90,45 +90,46 @@ impl<'a> Replay<'a> {
         let config = OffsetsConfig::default()
             .with_retention_ms(configs.integer::<i64>("offsets.retention.minutes")? * 60_000)
             .with_metadata_max(configs.integer("offset.metadata.max.bytes")?);
-        configs.all_read()?;
-        let windows = scenario.list("known_windows")?;
-        windows.iter().filter_map(Value::as_str).for_each(pins::deviate);
-        let has_windows = !windows.is_empty();
+        configs.check_all_read()?;
+        // `known_windows` names the Kafka defects that the scenario triggers.
+        let known_defects = scenario.list("known_windows")?;
+        known_defects.iter().filter_map(Value::as_str).for_each(pins::report_deviation);
+        let has_defects = !known_defects.is_empty();
         scenario.find("deviation_from_step");
-        let mut machine = Offsets::new(config.clone());
-        machine.loaded();
+        let mut state_machine = Offsets::new(config.clone());
+        state_machine.loaded();
         let mut replay = Replay {
             config,
-            machine,
+            state_machine,
             groups: BTreeMap::new(),
-            replicated: BTreeMap::new(),
+            committed_views: BTreeMap::new(),
             log: BTreeMap::new(),
             write_in_flight: None,
-            to_write: VecDeque::new(),
-            end: 0,
+            expected_writes: VecDeque::new(),
+            log_end_offset: 0,
             pending_requests: BTreeMap::new(),
-            requests: 0,
-            members: BTreeMap::new(),
-            renewed: None,
+            request_count: 0,
+            member_ids_by_request: BTreeMap::new(),
+            renewed_member: None,
             committed: BTreeMap::new(),
-            staged: BTreeMap::new(),
+            pending_offsets: BTreeMap::new(),
         };
         for (number, step) in scenario.list("steps")?.iter().enumerate() {
             replay
                 .step(step)
                 .map_err(|error| format!("step {} ({}): {error}", number + 1, step["op"]))?;
         }
-        Ok(if has_windows { Outcome::Deviated } else { Outcome::AsKafka })
+        Ok(if has_defects { Outcome::Deviated } else { Outcome::MatchesKafka })
     }
 
     fn step(&mut self, step: &'a Value) -> Result<(), String> {
         let fields = Fields::of(step)?;
-        let (fixed, as_kafka) = (fields.find("expect_fixed"), fields.find("expect"));
-        let expected = fixed.or(as_kafka).unwrap_or(&Value::Null);
+        let (expect_fixed, kafka_value) = (fields.find("expect_fixed"), fields.find("expect"));
+        let expected = expect_fixed.or(kafka_value).unwrap_or(&Value::Null);
         let inputs = fields.find("inputs_fixed").unwrap_or(&Value::Null);
         let input = |name: &str| {
-            let as_kafka = fields.find(name);
-            inputs.get(name).or(as_kafka).unwrap_or(&Value::Null)
+            let kafka_value = fields.find(name);
+            inputs.get(name).or(kafka_value).unwrap_or(&Value::Null)
         };
         fields.find("windows");
         let op = fields.string("op")?;
@@ -145,19 +146,19 @@ impl<'a> Replay<'a> {
                 let producer = producer(&fields)?;
                 let end = TransactionEnd { producer, is_committed, coordinator_epoch: 0 };
                 let request = self.new_request(op, &Value::Null, json!(null));
-                self.machine.end_transaction(request, &end, now, time);
+                self.state_machine.end_transaction(request, &end, now, time);
             }
             "fetch" => self.fetch(&fields, expected, now, time)?,
             "delete_offsets" => {
                 let group_id = fields.string("group")?;
                 let topics = fields.value("topics")?;
                 let partitions: Vec<(&str, i32)> = each_partition(topics)
-                    .map(|(topic, partition)| (name(topic), number(partition)))
+                    .map(|(topic, partition)| (topic_name(topic), as_i32(partition)))
                     .collect();
                 let request = self.new_request(op, topics, expected.clone());
-                let Self { machine, groups, .. } = self;
+                let Self { state_machine, groups, .. } = self;
                 with_view(view_of(groups, group_id), "", None, |view| {
-                    machine.delete(request, group_id, &partitions, view, now, time);
+                    state_machine.delete(request, group_id, &partitions, view, now, time);
                 });
             }
             "delete_groups" => {
@@ -168,29 +169,30 @@ impl<'a> Replay<'a> {
                     let keys = metadata_record_keys(self.groups.get(group_id));
                     let keys: Option<Vec<&[u8]>> =
                         keys.as_ref().map(|keys| keys.iter().map(Vec::as_slice).collect());
-                    let Self { machine, groups, .. } = self;
-                    let is_gone = with_view(view_of(groups, group_id), "", None, |view| {
+                    let Self { state_machine, groups, .. } = self;
+                    let is_deleted = with_view(view_of(groups, group_id), "", None, |view| {
                         let group = view.zip(keys.as_deref());
-                        machine.delete_group(request, group_id, group, now, time)
+                        state_machine.delete_group(request, group_id, group, now, time)
                     });
-                    if is_gone {
+                    if is_deleted {
                         deleted.insert(group_id.to_owned());
                         self.groups.remove(group_id);
                     }
                 }
             }
+            // The periodic expiration of offsets and empty groups.
             "sweep" => deleted = self.expire_offsets(now, time),
             "topics_deleted" => {
                 let topics: Vec<(&str, TopicId)> = { fields.list("topics")?.iter() }
-                    .map(|topic| Ok((name(topic), topic_id(&topic["id"])?)))
+                    .map(|topic| Ok((topic_name(topic), topic_id(&topic["id"])?)))
                     .collect::<Result<_, String>>()?;
-                self.machine.delete_topics(&topics, now, time);
+                self.state_machine.delete_topics(&topics, now, time);
             }
             "group" => {
                 let group_id = fields.string("group")?;
                 let view = input("view");
                 // The record offsets refer to Kafka's log, which may be shorter or longer by now.
-                let shift = input("log_end").as_i64().ok_or("no end of the log")?
+                let shift = input("log_end").as_i64().ok_or("no log end offset")?
                     - fields.integer::<i64>("log_end")?;
                 for record in fields.list("records")? {
                     let (offset, entry) = record_of(record, None)?;
@@ -200,7 +202,7 @@ impl<'a> Replay<'a> {
                 self.report_if_empty(group_id);
             }
             "committed" => {}
-            "revert" => self.revert(input("groups"))?,
+            "revert" => self.roll_back(input("groups"))?,
             "reload" => self.reload(&fields, input)?,
             _ => return Err(format!("unknown operation {op}")),
         }
@@ -208,15 +210,21 @@ impl<'a> Replay<'a> {
         self.compare_groups(op, expected, &deleted)?;
         self.compare_offsets(expected)?;
         self.execute_effects(is_pending)?;
-        let renewed = expected.get("renews_session").and_then(Value::as_str).map(str::to_owned);
-        same("session", &renewed, &self.renewed.take())?;
+        let renewed_member =
+            expected.get("renews_session").and_then(Value::as_str).map(str::to_owned);
+        check_eq("session", &renewed_member, &self.renewed_member.take())?;
         if !is_pending {
-            same("records that are missing", &0, &self.to_write.iter().map(BTreeMap::len).sum())?;
-            same("requests without a response", &0, &self.pending_requests.len())?;
-            self.to_write.clear();
-            self.replicated = self.groups.iter().map(|(id, group)| (*id, group.view)).collect();
+            check_eq(
+                "records that are missing",
+                &0,
+                &self.expected_writes.iter().map(BTreeMap::len).sum(),
+            )?;
+            check_eq("requests without a response", &0, &self.pending_requests.len())?;
+            self.expected_writes.clear();
+            self.committed_views =
+                self.groups.iter().map(|(id, group)| (*id, group.view)).collect();
         }
-        fields.all_read()
+        fields.check_all_read()
     }
 
     /// Compares the created and deleted groups, and records the groups that the state machine has
@@ -228,7 +236,7 @@ impl<'a> Replay<'a> {
         deleted: &BTreeSet<String>,
     ) -> Result<(), String> {
         let known: BTreeSet<String> =
-            self.machine.inspect().groups.iter().map(ToString::to_string).collect();
+            self.state_machine.inspect().groups.iter().map(ToString::to_string).collect();
         if !["group", "revert", "reload"].contains(&op) {
             for group in expected["groups_created"].as_array().into_iter().flatten() {
                 let group = group.as_str().unwrap_or_default();
@@ -236,7 +244,7 @@ impl<'a> Replay<'a> {
                     .insert(group, Group { id: group, view: simple_group(), is_host_owned: false });
             }
             let expected: BTreeSet<String> = strings(&expected["groups_deleted"]);
-            same("groups that are gone", &expected, deleted)?;
+            check_eq("deleted groups", &expected, deleted)?;
         }
         // The state machine also knows the host's groups that have had offsets.
         let simple_groups =
@@ -244,7 +252,7 @@ impl<'a> Replay<'a> {
         let simple_groups: BTreeSet<String> = simple_groups.map(str::to_owned).collect();
         let unknown_groups =
             known.iter().filter(|id| !self.groups.contains_key(id.as_str())).count();
-        same("unknown groups", &(true, 0), &(simple_groups.is_subset(&known), unknown_groups))?;
+        check_eq("unknown groups", &(true, 0), &(simple_groups.is_subset(&known), unknown_groups))?;
         Ok(())
     }
 
@@ -260,21 +268,21 @@ impl<'a> Replay<'a> {
         let mut entries = BTreeMap::new();
         if op == "end_txn" {
             let (producer_id, commit) = (fields.integer("producer_id")?, fields.boolean("commit")?);
-            let offset = log_end.as_i64().ok_or("no end of the log")?;
-            entries.insert(offset, Entry::Marker { producer_id, commit });
+            let offset = log_end.as_i64().ok_or("no log end offset")?;
+            entries.insert(offset, LogEntry::Marker { producer_id, commit });
         }
         for record in expected["records"].as_array().into_iter().flatten() {
             let (offset, entry) = record_of(record, producer_id)?;
             entries.insert(offset, entry);
         }
-        self.to_write.push_back(entries);
+        self.expected_writes.push_back(entries);
         Ok(())
     }
 
     fn new_request(&mut self, op: &'a str, topics: &'a Value, expected: Value) -> RequestId {
-        self.requests += 1;
-        self.pending_requests.insert(self.requests, PendingRequest { op, topics, expected });
-        RequestId(self.requests)
+        self.request_count += 1;
+        self.pending_requests.insert(self.request_count, PendingRequest { op, topics, expected });
+        RequestId(self.request_count)
     }
 
     fn commit(
@@ -288,11 +296,11 @@ impl<'a> Replay<'a> {
         let mut offsets = Vec::new();
         for (topic, partition) in each_partition(topics) {
             offsets.push(OffsetToCommit {
-                topic: name(topic),
+                topic: topic_name(topic),
                 topic_id: topic_id(&topic["id"])?,
-                partition: number(&partition[0]),
+                partition: as_i32(&partition[0]),
                 offset: partition[1].as_i64().ok_or("no offset")?,
-                leader_epoch: Some(number(&partition[2])).filter(|&epoch| epoch != -1),
+                leader_epoch: Some(as_i32(&partition[2])).filter(|&epoch| epoch != -1),
                 metadata: partition[3].as_str().unwrap_or_default(),
             });
         }
@@ -309,11 +317,11 @@ impl<'a> Replay<'a> {
         let is_transactional = fields.string("op")? == "txn_commit";
         let producer = if is_transactional { Some(producer(fields)?) } else { None };
         let request = self.new_request("commit", topics, expected.clone());
-        self.members.insert(request.0, member_id);
-        let Self { machine, groups, .. } = self;
+        self.member_ids_by_request.insert(request.0, member_id);
+        let Self { state_machine, groups, .. } = self;
         with_view(view_of(groups, group_id), member_id, instance_id, |view| match producer {
-            None => machine.commit(request, &commit, view, now, time),
-            Some(producer) => machine.stage(request, producer, &commit, view, now, time),
+            None => state_machine.commit(request, &commit, view, now, time),
+            Some(producer) => state_machine.stage(request, producer, &commit, view, now, time),
         });
         Ok(())
     }
@@ -328,7 +336,7 @@ impl<'a> Replay<'a> {
         let topics = fields.value("topics")?;
         let mut partitions = Vec::new();
         for (topic, partition) in each_partition(topics) {
-            let (name, partition) = (name(topic), number(partition));
+            let (name, partition) = (topic_name(topic), as_i32(partition));
             let topic_id = topic_id(&topic["id"])?;
             partitions.push(OffsetToFetch { topic: name, topic_id, partition });
         }
@@ -342,30 +350,31 @@ impl<'a> Replay<'a> {
             partitions: topics.is_array().then_some(&partitions),
         };
         let request = self.new_request("fetch", topics, expected.clone());
-        let Self { machine, groups, replicated, .. } = self;
+        let Self { state_machine, groups, committed_views, .. } = self;
         let view = if fetch.require_stable {
             view_of(groups, group_id)
         } else {
-            replicated.get(group_id).copied().filter(|view| *view != simple_group())
+            committed_views.get(group_id).copied().filter(|view| *view != simple_group())
         };
         with_view(view, member_id.unwrap_or_default(), None, |view| {
-            machine.fetch(request, &fetch, view, now, time);
+            state_machine.fetch(request, &fetch, view, now, time);
         });
         Ok(())
     }
 
     fn expire_offsets(&mut self, now: Monotonic, time: Timestamp) -> BTreeSet<String> {
-        let due: Vec<String> = self.machine.due_groups(time).map(|id| id.to_string()).collect();
+        let due: Vec<String> =
+            self.state_machine.due_groups(time).map(|id| id.to_string()).collect();
         let mut deleted = BTreeSet::new();
         for group_id in due {
             let keys = metadata_record_keys(self.groups.get(group_id.as_str()));
             let keys: Option<Vec<&[u8]>> =
                 keys.as_ref().map(|keys| keys.iter().map(Vec::as_slice).collect());
-            let Self { machine, groups, .. } = self;
-            let is_gone = with_view(view_of(groups, &group_id), "", None, |view| {
-                machine.expire(&group_id, view.zip(keys.as_deref()), now, time)
+            let Self { state_machine, groups, .. } = self;
+            let is_deleted = with_view(view_of(groups, &group_id), "", None, |view| {
+                state_machine.expire(&group_id, view.zip(keys.as_deref()), now, time)
             });
-            if is_gone {
+            if is_deleted {
                 self.groups.remove(group_id.as_str());
                 deleted.insert(group_id);
             }
@@ -373,10 +382,10 @@ impl<'a> Replay<'a> {
         deleted
     }
 
-    fn revert(&mut self, groups: &'a Value) -> Result<(), String> {
-        let (write, _) = self.write_in_flight.take().ok_or("no write is out")?;
-        self.machine.appended(write, Err(WRITE_ERROR));
-        self.to_write.clear();
+    fn roll_back(&mut self, groups: &'a Value) -> Result<(), String> {
+        let (write, _) = self.write_in_flight.take().ok_or("no write is in flight")?;
+        self.state_machine.appended(write, Err(WRITE_ERROR));
+        self.expected_writes.clear();
         for pending in self.pending_requests.values_mut() {
             pending.expected = json!("an error");
         }
@@ -400,7 +409,7 @@ impl<'a> Replay<'a> {
                 let offset = entry["offset"].as_i64().ok_or("no offset")?;
                 let producer_id = entry["producer_id"].as_i64().ok_or("no producer")?;
                 let entry = if let Some(marker) = entry["marker"].as_str() {
-                    Entry::Marker { producer_id, commit: marker == "commit" }
+                    LogEntry::Marker { producer_id, commit: marker == "commit" }
                 } else {
                     let producer_id = Some(producer_id).filter(|&id| id >= 0);
                     record_of(&json!([offset, entry["key"], entry["value"]]), producer_id)?.1
@@ -408,28 +417,28 @@ impl<'a> Replay<'a> {
                 self.log.insert(offset, entry);
             }
         }
-        self.machine = Offsets::new(self.config.clone());
+        self.state_machine = Offsets::new(self.config.clone());
         for entry in self.log.values() {
             match entry {
-                Entry::Marker { producer_id, commit } => {
-                    self.machine.replay_end(*producer_id, *commit);
+                LogEntry::Marker { producer_id, commit } => {
+                    self.state_machine.replay_end(*producer_id, *commit);
                 }
-                Entry::Record { producer_id, key, value } => {
+                LogEntry::Record { producer_id, key, value } => {
                     let key = bytes_of(key)?;
                     let value = value.as_deref().map(bytes_of).transpose()?;
                     let record = GroupRecord::decode(&key, value.as_deref());
                     let record = record.map_err(|error| error.to_string())?;
-                    self.machine.replay(&record, *producer_id);
+                    self.state_machine.replay(&record, *producer_id);
                 }
             }
         }
-        self.machine.loaded();
+        self.state_machine.loaded();
         self.replace_groups(input("groups"));
         Ok(())
     }
 
     fn replace_groups(&mut self, groups: &'a Value) {
-        let known = self.machine.inspect().groups;
+        let known = self.state_machine.inspect().groups;
         self.groups.clear();
         for (group_id, view) in groups.as_object().into_iter().flatten() {
             let is_known = known.iter().any(|known| **known == **group_id);
@@ -440,10 +449,10 @@ impl<'a> Replay<'a> {
     }
 
     fn report_if_empty(&mut self, group_id: &str) {
-        let Self { machine, groups, .. } = self;
+        let Self { state_machine, groups, .. } = self;
         with_view(view_of(groups, group_id), "", None, |view| {
             if let Some(view) = view {
-                machine.group_is_empty(group_id, view);
+                state_machine.group_is_empty(group_id, view);
             }
         });
     }
@@ -451,7 +460,7 @@ impl<'a> Replay<'a> {
     /// Executes the effects, and completes the write unless the step leaves it in flight.
     fn execute_effects(&mut self, is_pending: bool) -> Result<(), String> {
         loop {
-            while let Some(effect) = self.machine.poll_effect() {
+            while let Some(effect) = self.state_machine.poll_effect() {
                 match effect {
                     OffsetsEffect::Append(write) => {
                         let mut entries = Vec::new();
@@ -459,31 +468,34 @@ impl<'a> Replay<'a> {
                             GroupWriteKind::Plain => None,
                             GroupWriteKind::Transactional { producer_id, .. } => Some(producer_id),
                             GroupWriteKind::Marker { producer_id, commit, .. } => {
-                                entries.push(
-                                    self.take_expected_entry(&Entry::Marker {
-                                        producer_id,
-                                        commit,
-                                    })?,
-                                );
+                                entries.push(self.take_expected_entry(&LogEntry::Marker {
+                                    producer_id,
+                                    commit,
+                                })?);
                                 None
                             }
                         };
                         for (key, value) in write.records() {
                             let (key, value) = (hex(key), value.map(hex));
-                            entries.push(self.take_expected_entry(&Entry::Record {
+                            entries.push(self.take_expected_entry(&LogEntry::Record {
                                 producer_id,
                                 key,
                                 value,
                             })?);
                         }
-                        same("a write while one is out", &false, &self.write_in_flight.is_some())?;
+                        check_eq(
+                            "a second write in flight",
+                            &false,
+                            &self.write_in_flight.is_some(),
+                        )?;
                         self.write_in_flight = Some((write.id(), entries));
                     }
                     OffsetsEffect::Answer { request, answer: response } => {
                         self.check_response(request, response)?;
                     }
                     OffsetsEffect::RenewSession { request } => {
-                        self.renewed = self.members.get(&request.0).map(ToString::to_string);
+                        self.renewed_member =
+                            self.member_ids_by_request.get(&request.0).map(ToString::to_string);
                     }
                     OffsetsEffect::RestoreGroup { .. } => {}
                 }
@@ -492,12 +504,13 @@ impl<'a> Replay<'a> {
                 return Ok(());
             }
             let Some((write, entries)) = self.write_in_flight.take() else { break };
-            self.machine.appended(write, Ok(self.end));
-            self.end += i64::try_from(entries.len()).map_err(|error| error.to_string())?;
+            self.state_machine.appended(write, Ok(self.log_end_offset));
+            self.log_end_offset +=
+                i64::try_from(entries.len()).map_err(|error| error.to_string())?;
             self.log.extend(entries);
         }
-        self.machine.committed(self.end);
-        while let Some(effect) = self.machine.poll_effect() {
+        self.state_machine.committed(self.log_end_offset);
+        while let Some(effect) = self.state_machine.poll_effect() {
             let OffsetsEffect::Answer { request, answer: response } = effect else {
                 return Err(format!("unexpected {effect:?}"));
             };
@@ -507,11 +520,12 @@ impl<'a> Replay<'a> {
     }
 
     /// Removes a polled record from the expected records of its step. Returns it with its offset.
-    fn take_expected_entry(&mut self, entry: &Entry) -> Result<(i64, Entry), String> {
-        while self.to_write.front().is_some_and(BTreeMap::is_empty) {
-            self.to_write.pop_front();
+    fn take_expected_entry(&mut self, entry: &LogEntry) -> Result<(i64, LogEntry), String> {
+        while self.expected_writes.front().is_some_and(BTreeMap::is_empty) {
+            self.expected_writes.pop_front();
         }
-        let expected = self.to_write.front_mut().ok_or_else(|| format!("unexpected {entry:?}"))?;
+        let expected =
+            self.expected_writes.front_mut().ok_or_else(|| format!("unexpected {entry:?}"))?;
         let string = format!("{entry:?}");
         let found = expected.iter().find(|(_, other)| format!("{other:?}") == string);
         let Some((&offset, _)) = found else {
@@ -539,11 +553,11 @@ fn strings(list: &Value) -> BTreeSet<String> {
     list.as_array().into_iter().flatten().filter_map(Value::as_str).map(str::to_owned).collect()
 }
 
-fn name(topic: &Value) -> &str {
+fn topic_name(topic: &Value) -> &str {
     topic["name"].as_str().unwrap_or_default()
 }
 
-fn number(value: &Value) -> i32 {
+fn as_i32(value: &Value) -> i32 {
     value.as_i64().and_then(|number| i32::try_from(number).ok()).expect("a number of 32 bits")
 }
 
@@ -568,9 +582,9 @@ fn each_partition(topics: &Value) -> impl Iterator<Item = (&Value, &Value)> {
     })
 }
 
-fn record_of(record: &Value, producer_id: Option<i64>) -> Result<(i64, Entry), String> {
+fn record_of(record: &Value, producer_id: Option<i64>) -> Result<(i64, LogEntry), String> {
     let offset = record[0].as_i64().ok_or("a record without offset")?;
     let key = record[1].as_str().ok_or("a record without key")?.to_owned();
     let value = record[2].as_str().map(str::to_owned);
-    Ok((offset, Entry::Record { producer_id, key, value }))
+    Ok((offset, LogEntry::Record { producer_id, key, value }))
 }

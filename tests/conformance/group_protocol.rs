@@ -1,6 +1,6 @@
 //! `ConsumerProtocolSubscription` and `ConsumerProtocolAssignment`, which classic groups embed.
 
-use crate::fields::{Fields, same};
+use crate::fields::{Fields, check_eq};
 use crate::runner::Outcome;
 use crate::transaction_records::{bytes_of, hex};
 use kafka_coordination::group::protocol::{
@@ -18,30 +18,30 @@ pub(crate) fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
             Err(_) => (Value::Null, Ok(()), 0),
             Ok(subscription) => {
                 let topics = subscribed_topics(&bytes).map_err(|error| error.to_string())?;
-                same("topics alone", &subscription.topics, &topics)?;
-                let rendered = json!({
+                check_eq("topics alone", &subscription.topics, &topics)?;
+                let value = json!({
                     "topics": strings(subscription.topics),
                     "user_data": subscription.user_data.map(hex),
                     "owned_partitions": partitions(&subscription.owned),
                     "generation_id": subscription.generation,
                     "rack_id": subscription.rack_id.map(|rack| rack.to_string()),
                 });
-                (rendered, subscription.encode(&mut written), subscription.version)
+                (value, subscription.encode(&mut written), subscription.version)
             }
         },
         "assignment" => match Assignment::decode(&bytes) {
             Err(_) => (Value::Null, Ok(()), 0),
             Ok(assignment) => {
-                let rendered = json!({
+                let value = json!({
                     "assigned_partitions": partitions(&assignment.partitions),
                     "user_data": assignment.user_data.map(hex),
                 });
-                (rendered, assignment.encode(&mut written), assignment.version)
+                (value, assignment.encode(&mut written), assignment.version)
             }
         },
         kind => return Err(format!("unknown kind {kind}")),
     };
-    same("read", scenario.value("expect")?, &actual)?;
+    check_eq("read", scenario.value("expect")?, &actual)?;
     encoded.map_err(|error| error.to_string())?;
     // Compare decoded values, not bytes: more than one length encodes null, and the input may have
     // trailing bytes.
@@ -50,9 +50,9 @@ pub(crate) fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
             "subscription" => Subscription::decode(&written) == Subscription::decode(&bytes),
             _ => Assignment::decode(&written) == Assignment::decode(&bytes),
         };
-        same("read again", &true, &(round_trips && written.len() <= bytes.len()))?;
+        check_eq("read again", &true, &(round_trips && written.len() <= bytes.len()))?;
     }
-    Ok(Outcome::AsKafka)
+    Ok(Outcome::MatchesKafka)
 }
 
 fn strings(strings: List<'_, Text<'_>>) -> Vec<String> {
@@ -60,9 +60,9 @@ fn strings(strings: List<'_, Text<'_>>) -> Vec<String> {
 }
 
 fn partitions(topics: &List<'_, TopicPartitions<'_>>) -> Vec<Value> {
-    let rendered = |topic: TopicPartitions<'_>| {
+    let value = |topic: TopicPartitions<'_>| {
         let partitions: Vec<i32> = topic.partitions.iter().collect();
         json!({"topic": topic.topic.to_string(), "partitions": partitions})
     };
-    topics.iter().map(rendered).collect()
+    topics.iter().map(value).collect()
 }

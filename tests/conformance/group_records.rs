@@ -1,7 +1,7 @@
 //! Checks that every record that Kafka wrote in the group vectors decodes and re-encodes to the
 //! same bytes.
 
-use crate::fields::same;
+use crate::fields::check_eq;
 use crate::transaction_records::{bytes_of, hex};
 use kafka_coordination::group_record::{GroupRecord, GroupRecordError};
 use serde_json::Value;
@@ -47,7 +47,7 @@ fn check_record(key: &str, value: &Value, is_expected: bool) -> Result<(), Strin
     let version = version.map_or(0, |version| i16::from_be_bytes(*version));
     let mut written = Vec::new();
     record.encode_key(&mut written).map_err(|error| error.to_string())?;
-    same("key", &key, &hex(&written).as_str())?;
+    check_eq("key", &key, &hex(&written).as_str())?;
     written.clear();
     let is_written = match record {
         GroupRecord::OffsetCommit { value: Some(value), .. } => {
@@ -60,7 +60,7 @@ fn check_record(key: &str, value: &Value, is_expected: bool) -> Result<(), Strin
     };
     // Records from other writers may have trailing bytes that Kafka ignores.
     if is_written.map_err(|error| error.to_string())? && is_expected {
-        same("value", &value.as_str(), &Some(hex(&written).as_str()))?;
+        check_eq("value", &value.as_str(), &Some(hex(&written).as_str()))?;
     }
     Ok(())
 }

@@ -13,11 +13,11 @@ use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The session timeout of every member.
-const SESSION_MS: i64 = 2_147_483_647;
+const SESSION_TIMEOUT_MS: i64 = 2_147_483_647;
 
 /// The group type.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum GroupType {
     Consumer,
     Share,
     Streams,
@@ -32,30 +32,30 @@ pub(crate) struct Member {
 
 /// A regular expression that was resolved.
 #[derive(Clone)]
-pub(crate) struct Resolution {
+pub(crate) struct ResolvedRegex {
     topics: BTreeSet<String>,
     offset: i64,
-    began: i64,
+    started_ms: i64,
 }
 
 /// The persisted state of a group.
 #[derive(Clone)]
 pub(crate) struct Group {
-    pub(crate) kind: Kind,
+    pub(crate) kind: GroupType,
     pub(crate) epoch: i32,
     pub(crate) hash: MetadataHash,
     /// Whether the log has a subscription record from before Kafka 4.1.
     pub(crate) has_legacy_record: bool,
     pub(crate) members: BTreeMap<String, Member>,
-    pub(crate) resolved: BTreeMap<String, Resolution>,
+    pub(crate) resolved: BTreeMap<String, ResolvedRegex>,
     /// The topics that a streams group's topology requires.
-    pub(crate) required: BTreeSet<String>,
+    pub(crate) required_topics: BTreeSet<String>,
     pub(crate) validated_topology_epoch: i32,
     pub(crate) configs: Vec<AssignmentConfig>,
 }
 
 impl Group {
-    pub(crate) fn new(kind: Kind) -> Self {
+    pub(crate) fn new(kind: GroupType) -> Self {
         Self {
             kind,
             epoch: 1,
@@ -63,7 +63,7 @@ impl Group {
             has_legacy_record: false,
             members: BTreeMap::new(),
             resolved: BTreeMap::new(),
-            required: BTreeSet::new(),
+            required_topics: BTreeSet::new(),
             validated_topology_epoch: -1,
             configs: Vec::new(),
         }
@@ -93,13 +93,13 @@ impl Group {
 
     fn topics(&self) -> BTreeSet<&str> {
         match self.kind {
-            Kind::Streams => self.required.iter().map(String::as_str).collect(),
-            Kind::Consumer | Kind::Share => self.counts().into_keys().collect(),
+            GroupType::Streams => self.required_topics.iter().map(String::as_str).collect(),
+            GroupType::Consumer | GroupType::Share => self.counts().into_keys().collect(),
         }
     }
 
     /// Drops the resolved regular expressions that no member subscribes to.
-    fn drop_unused(&mut self) {
+    fn drop_unused_regexes(&mut self) {
         let used: BTreeSet<String> = self.regexes().into_keys().map(str::to_owned).collect();
         self.resolved.retain(|regex, _| used.contains(regex));
     }
@@ -148,8 +148,8 @@ impl Shard {
     fn load_image(&mut self) {
         self.new_topics = NewTopics::new();
         self.new_topics.on_image(self.image.offset, 0);
-        let none = self.subscriptions.on_metadata_update([], &[], &self.image);
-        assert_eq!(none.len(), 0, "nothing changed");
+        let refreshed_groups = self.subscriptions.on_metadata_update([], &[], &self.image);
+        assert_eq!(refreshed_groups.len(), 0, "nothing changed");
     }
 
     /// Installs the image. Returns the groups that must refresh their metadata.
@@ -216,20 +216,20 @@ impl Shard {
 
     fn start_session(&mut self, id: &str, member: &str) {
         self.heartbeats += 1;
-        let end = (self.now + SESSION_MS, self.heartbeats);
-        self.sessions.insert((id.to_owned(), member.to_owned()), end);
+        let deadline = (self.now + SESSION_TIMEOUT_MS, self.heartbeats);
+        self.sessions.insert((id.to_owned(), member.to_owned()), deadline);
     }
 
     /// Removes the expired sessions. Returns their group and member ids, in order of expiration.
     pub(crate) fn take_expired_sessions(&mut self) -> Vec<(String, String)> {
-        let mut overdue: Vec<_> =
-            self.sessions.iter().filter(|(_, (end, _))| *end <= self.now).collect();
-        overdue.sort_by_key(|(_, end)| **end);
-        let overdue: Vec<_> = overdue.into_iter().map(|(member, _)| member.clone()).collect();
-        for member in &overdue {
+        let mut expired: Vec<_> =
+            self.sessions.iter().filter(|(_, (deadline, _))| *deadline <= self.now).collect();
+        expired.sort_by_key(|(_, deadline)| **deadline);
+        let expired: Vec<_> = expired.into_iter().map(|(member, _)| member.clone()).collect();
+        for member in &expired {
             self.sessions.remove(member);
         }
-        overdue
+        expired
     }
 
     /// Returns the metadata hash of a group. Fails if it differs from the hash computed without the
@@ -239,7 +239,7 @@ impl Shard {
         let group = &self.groups[id];
         let topics = group.topics().into_iter();
         let topics = topics.filter_map(|topic| Some((topic, TopicHash::of(&self.image, topic)?)));
-        crate::fields::same("hash from nothing", &MetadataHash::of(topics), &hash)?;
+        crate::fields::check_eq("hash without the cache", &MetadataHash::of(topics), &hash)?;
         Ok(hash)
     }
 
@@ -247,7 +247,7 @@ impl Shard {
     /// refreshed its metadata.
     pub(crate) fn heartbeat(
         &mut self,
-        kind: Kind,
+        kind: GroupType,
         id: &str,
         member_id: &str,
         member: Member,
@@ -256,15 +256,18 @@ impl Shard {
         let group = self.groups.entry(id.to_owned()).or_insert_with(|| Group::new(kind));
         let before = group.members.get(member_id).cloned().unwrap_or_default();
         let resolved = group.resolved.len();
-        let last =
-            group.resolved.values().next().map(|it| (it.offset, Timestamp::from_millis(it.began)));
+        let last = group
+            .resolved
+            .values()
+            .next()
+            .map(|it| (it.offset, Timestamp::from_millis(it.started_ms)));
         let new_regex = member.regex.as_deref().filter(|_| member.regex != before.regex);
         let has_new = new_regex.is_some_and(|regex| !group.regexes().contains_key(regex));
         let is_resolved = new_regex.is_some_and(|regex| group.resolved.contains_key(regex));
         let is_cleared = member.regex.is_none() && before.regex.is_some();
         let is_changed = member.names != before.names || is_resolved || is_cleared;
         group.members.insert(member_id.to_owned(), member);
-        group.drop_unused();
+        group.drop_unused_regexes();
         let regexes = GroupRegexes {
             subscribed: group.regexes().len(),
             resolved,
@@ -296,10 +299,11 @@ impl Shard {
         change: GroupChange,
     ) -> Result<Option<GroupUpdate>, String> {
         let is_new = !self.groups.contains_key(id);
-        let group = self.groups.entry(id.to_owned()).or_insert_with(|| Group::new(Kind::Streams));
+        let group =
+            self.groups.entry(id.to_owned()).or_insert_with(|| Group::new(GroupType::Streams));
         group.members.insert(member_id.to_owned(), Member::default());
-        if group.required.is_empty() {
-            group.required = topology.unwrap_or_default();
+        if group.required_topics.is_empty() {
+            group.required_topics = topology.unwrap_or_default();
         }
         self.subscriptions.subscribe(id, group.topics());
         let update = self.refresh(id, change, is_new)?;
@@ -319,7 +323,7 @@ impl Shard {
         let has_expired = metadata.has_expired(now);
         let update = if change == GroupChange::Changed || has_expired {
             // A streams group recomputes its hash only if its metadata has expired.
-            let is_stored_hash_valid = self.groups[id].kind == Kind::Streams && !has_expired;
+            let is_stored_hash_valid = self.groups[id].kind == GroupType::Streams && !has_expired;
             let hash = if is_stored_hash_valid { metadata.metadata_hash() } else { self.hash(id)? };
             Some(metadata.decide_refresh(hash, change, now).map_err(|error| error.to_string())?)
         } else {
@@ -347,7 +351,7 @@ impl Shard {
     /// Whether a leave, which keeps a streams group's hash, would bump the group to the epoch of a
     /// refresh that was rolled back.
     pub(crate) fn leave_masks_rolled_back_refresh(&self, id: &str, member: &str) -> bool {
-        let group = self.groups.get(id).filter(|group| group.kind == Kind::Streams);
+        let group = self.groups.get(id).filter(|group| group.kind == GroupType::Streams);
         let is_member = group.is_some_and(|group| group.members.contains_key(member));
         let metadata = self.metadata.get(id).filter(|_| is_member);
         let deadline = metadata.and_then(GroupMetadata::deadline);
@@ -363,10 +367,10 @@ impl Shard {
         if group.members.remove(member).is_none() {
             return Ok(None);
         }
-        group.drop_unused();
+        group.drop_unused_regexes();
         self.subscriptions.subscribe(id, group.topics());
-        let kept = group.kind == Kind::Streams;
-        let hash = if kept { None } else { Some(self.hash(id)?) };
+        let keeps_hash = group.kind == GroupType::Streams;
+        let hash = if keeps_hash { None } else { Some(self.hash(id)?) };
         let metadata = self.metadata.get_mut(id).ok_or("no metadata")?;
         let update = metadata.decide_leave(hash).map_err(|error| error.to_string())?;
         metadata.commit(update).map_err(|error| error.to_string())?;
@@ -384,7 +388,8 @@ impl Shard {
             for regex in regexes.intersection(&used) {
                 let topics = self.image.topics.keys().filter(|topic| matches(regex, topic));
                 let topics: BTreeSet<String> = topics.cloned().collect();
-                let resolution = Resolution { topics, offset: self.image.offset, began: self.now };
+                let resolution =
+                    ResolvedRegex { topics, offset: self.image.offset, started_ms: self.now };
                 let before = group.resolved.insert(regex.clone(), resolution.clone());
                 is_changed |= before.map(|it| it.topics).unwrap_or_default() != resolution.topics;
             }
@@ -405,12 +410,12 @@ impl Shard {
     }
 
     /// Converts a group to the JSON of the vectors.
-    pub(crate) fn rendered(&self, id: &str) -> Value {
+    pub(crate) fn group_value(&self, id: &str) -> Value {
         let (Some(group), Some(metadata)) = (self.groups.get(id), self.metadata.get(id)) else {
             return json!({"group_id": id, "exists": false});
         };
         let deadline = metadata.deadline();
-        let mut rendered = json!({
+        let mut value = json!({
             "group_id": id,
             "exists": true,
             "group_epoch": metadata.epoch(),
@@ -422,24 +427,24 @@ impl Shard {
             "has_expired": self.has_expired(id),
         });
         match group.kind {
-            Kind::Streams => {
-                rendered["required_topics"] = json!(group.required);
-                rendered["validated_topology_epoch"] = json!(group.validated_topology_epoch);
+            GroupType::Streams => {
+                value["required_topics"] = json!(group.required_topics);
+                value["validated_topology_epoch"] = json!(group.validated_topology_epoch);
             }
-            Kind::Consumer | Kind::Share => {
+            GroupType::Consumer | GroupType::Share => {
                 let counts = group.counts().into_iter();
                 let counts = counts.map(|(topic, (by_name, by_regex))| {
                     let counts = json!({"by_name_count": by_name, "by_regex_count": by_regex});
                     (topic.to_owned(), counts)
                 });
-                rendered["subscribed_topic_names"] = Value::Object(counts.collect());
+                value["subscribed_topic_names"] = Value::Object(counts.collect());
             }
         }
-        if group.kind == Kind::Consumer {
-            rendered["has_legacy_subscription_record"] = json!(group.has_legacy_record);
-            rendered["regex"] = self.regexes_value(id, group);
+        if group.kind == GroupType::Consumer {
+            value["has_legacy_subscription_record"] = json!(group.has_legacy_record);
+            value["regex"] = self.regexes_value(id, group);
         }
-        rendered
+        value
     }
 
     fn regexes_value(&self, id: &str, group: &Group) -> Value {
@@ -448,9 +453,9 @@ impl Shard {
             return Value::Null;
         }
         let resolved = group.resolved.iter().map(|(regex, it)| {
-            let rendered =
-                json!({"topics": it.topics, "version": it.offset, "timestamp_ms": it.began});
-            (regex.clone(), rendered)
+            let value =
+                json!({"topics": it.topics, "version": it.offset, "timestamp_ms": it.started_ms});
+            (regex.clone(), value)
         });
         json!({
             "subscribed": group.regexes(),
@@ -460,7 +465,7 @@ impl Shard {
     }
 
     /// Converts the groups-by-topic index to the JSON of the vectors.
-    pub(crate) fn index_value(&self) -> Value {
+    pub(crate) fn groups_by_topic_value(&self) -> Value {
         let mut index: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
         for id in self.groups.keys() {
             for topic in self.subscriptions.topics(id) {
@@ -481,14 +486,19 @@ impl Shard {
         Value::Object(hashes.collect())
     }
 
-    /// Whether a topic that is in both images, and not in `but`, has a replica on one of the
-    /// brokers in `racks`.
-    pub(crate) fn has_topic_on(&self, next: &Image, racks: &[i32], but: &BTreeSet<String>) -> bool {
-        let mut names = next.topics.keys().filter(|name| !but.contains(*name));
+    /// Whether a topic that is in both images, and not in `excluded`, has a replica on one of
+    /// `brokers`.
+    pub(crate) fn has_topic_on_brokers(
+        &self,
+        next: &Image,
+        brokers: &[i32],
+        excluded: &BTreeSet<String>,
+    ) -> bool {
+        let mut names = next.topics.keys().filter(|name| !excluded.contains(*name));
         names.any(|name| {
             let was_there = self.image.topic_by_name(name).is_some();
             let mut replicas = next.topics[name].replicas.values().flatten();
-            was_there && replicas.any(|broker| racks.contains(broker))
+            was_there && replicas.any(|broker| brokers.contains(broker))
         })
     }
 }

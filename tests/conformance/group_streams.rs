@@ -6,11 +6,11 @@ mod requests;
 mod state;
 mod values;
 
-use crate::fields::{Fields, same};
+use crate::fields::{Fields, check_eq};
 use crate::group_consumer::{Record, compact_log, image_delta};
-use crate::group_deviations::{Output, compare_or_pin, items};
+use crate::group_deviations::{OutputPair, array_items, compare_or_pin};
 use crate::pins;
-use crate::runner::{Outcome, Subject};
+use crate::runner::{Outcome, VectorSuite};
 use crate::transaction_records::{bytes_of, hex};
 use config::{AssignorCalls, config_of, overrides_of};
 use kafka_coordination::group::streams::{DescriptionEpochs, StreamsSettings};
@@ -22,12 +22,13 @@ use kafka_coordination::metadata::ClusterImage;
 use kafka_coordination::{ErrorCode, Monotonic, RequestId, SeededRandom, Timestamp};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
-use values::{group_value, text};
+use values::{group_value, str_of};
 
 pub(crate) use pure_functions::configure_topology;
 
 /// Vectors of one shard of streams groups, and of the reconciliation of one member.
-pub(crate) const SUBJECT: Subject = Subject { folder: "group_streams", documentation: &[], replay };
+pub(crate) const SUITE: VectorSuite =
+    VectorSuite { folder: "group_streams", excluded_files: &[], replay };
 
 fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     if scenario.find("member").is_some() {
@@ -42,14 +43,14 @@ struct Replay {
     config: GroupConfig,
     overrides: BTreeMap<String, StreamsSettings>,
     topologies: Value,
-    called: AssignorCalls,
+    assignor_calls: AssignorCalls,
     coordinator: GroupCoordinator,
     image: ClusterImage,
     log: Vec<Record>,
     /// The write in flight.
     write_in_flight: Option<GroupWrite>,
     /// The number of records in the next batch that were already compared.
-    compared: usize,
+    compared_records: usize,
     now: i64,
     request: RequestId,
     /// The expected group states and timer deadlines, accumulated over the steps so far.
@@ -59,24 +60,24 @@ struct Replay {
 
 impl Replay {
     fn new(scenario: &Fields<'_>) -> Result<Self, String> {
-        let called = AssignorCalls::default();
-        let config = config_of(&scenario.object("config")?, &called)?;
+        let assignor_calls = AssignorCalls::default();
+        let config = config_of(&scenario.object("config")?, &assignor_calls)?;
         let mut replay = Self {
             coordinator: GroupCoordinator::new(config.clone()),
             config,
             overrides: BTreeMap::new(),
             topologies: scenario.value("topologies")?.clone(),
-            called,
+            assignor_calls,
             image: ClusterImage::new(),
             log: Vec::new(),
             write_in_flight: None,
-            compared: 0,
+            compared_records: 0,
             now: 0,
             request: RequestId(0),
             groups: Map::new(),
             deadlines: Map::new(),
         };
-        replay.with(GroupCoordinator::loaded);
+        replay.with_coordinator(GroupCoordinator::loaded);
         Ok(replay)
     }
 
@@ -85,8 +86,9 @@ impl Replay {
         scenario.find("deviation_from_step");
         for (number, step) in scenario.list("steps")?.iter().enumerate() {
             if step.get("expect_fixed").is_some() {
-                items(scenario.value("known_windows")?)
-                    .try_for_each(|it| text(it).map(pins::deviate))?;
+                // `known_windows` names the Kafka defects that the scenario triggers.
+                array_items(scenario.value("known_windows")?)
+                    .try_for_each(|it| str_of(it).map(pins::report_deviation))?;
             }
             let result = if self.is_own_instance_id_unreleased(step) {
                 self.clone().pin_static_rejoin(step)
@@ -96,7 +98,7 @@ impl Replay {
             result.map_err(|error| format!("step {number} ({}): {error}", step["op"]))?;
         }
         scenario.find("known_windows");
-        Ok(Outcome::AsKafka)
+        Ok(Outcome::MatchesKafka)
     }
 
     /// Whether Kafka rejects a static member's join with `UNRELEASED_INSTANCE_ID` although that
@@ -114,18 +116,21 @@ impl Replay {
     }
 
     /// Runs a static member's join that Kafka wrongly rejects on a copy of the coordinator, and
-    /// pins its outputs. The rejected join changed nothing in Kafka, so the comparison continues
-    /// with the original coordinator.
+    /// pins its outputs (stores them for comparison with later runs). The rejected join changed
+    /// nothing in Kafka, so the comparison continues with the original coordinator.
     fn pin_static_rejoin(mut self, step: &Value) -> Result<(), String> {
-        pins::deviate("static_member_refused_for_itself");
+        pins::report_deviation("static_member_refused_for_itself");
         for (what, expected, actual) in self.step(step)? {
-            same("refused as in Kafka", &false, &(what == "response" && expected == actual))?;
-            pins::output(what, actual);
+            check_eq("rejected as in Kafka", &false, &(what == "response" && expected == actual))?;
+            pins::record_output(what, actual);
         }
         Ok(())
     }
 
-    fn with<T>(&mut self, call: impl FnOnce(&mut GroupCoordinator, &mut GroupEnv<'_>) -> T) -> T {
+    fn with_coordinator<T>(
+        &mut self,
+        call: impl FnOnce(&mut GroupCoordinator, &mut GroupEnv<'_>) -> T,
+    ) -> T {
         let mut env = GroupEnv {
             now: Monotonic::from_millis(self.now),
             time: Timestamp::from_millis(self.now),
@@ -136,15 +141,15 @@ impl Replay {
     }
 
     /// Runs a step. Returns its expected and actual outputs.
-    fn step(&mut self, step: &Value) -> Result<Vec<Output>, String> {
+    fn step(&mut self, step: &Value) -> Result<Vec<OutputPair>, String> {
         let step = Fields::of(step)?;
-        let from_kafka = step.find("expect");
-        let expect = step.find("expect_fixed").or(from_kafka);
-        let expect = expect.map_or_else(|| Ok(Fields::none()), Fields::of)?;
+        let kafka_value = step.find("expect");
+        let expect = step.find("expect_fixed").or(kafka_value);
+        let expect = expect.map_or_else(|| Ok(Fields::empty()), Fields::of)?;
         (self.now, self.request.0) = (step.integer("now_ms")?, self.request.0 + 1);
         expect.find("internal_error");
         let op = step.string("op")?;
-        let mut outputs = self.operate(op, &step, &expect)?;
+        let mut outputs = self.run_operation(op, &step, &expect)?;
 
         let (mut records, response) = self.take_outputs();
         if op == "classic_join" {
@@ -154,22 +159,23 @@ impl Replay {
         if let Some(response) = response {
             outputs.extend(requests::compare(&response, &expect)?);
         }
-        let expected = expect.find("records").into_iter().flat_map(items).map(record_of);
+        let expected = expect.find("records").into_iter().flat_map(array_items).map(record_of);
         let expected = expected.collect::<Result<Vec<_>, _>>()?;
         expected.iter().try_for_each(check_round_trip)?;
-        let rendered = |records: &[Record]| {
+        let records_value = |records: &[Record]| {
             records
                 .iter()
                 .map(|(key, value)| json!([hex(key), value.as_deref().map(hex)]))
                 .collect()
         };
-        outputs.push(("records", rendered(&expected), rendered(&records)));
-        let called = std::mem::take(&mut *self.called.lock().expect("no assignor panics"));
+        outputs.push(("records", records_value(&expected), records_value(&records)));
+        let assignor_calls =
+            std::mem::take(&mut *self.assignor_calls.lock().expect("no assignor panics"));
         let assignor = expect.find("assignor").cloned().into_iter().collect();
-        outputs.push(("assignor", assignor, called.into()));
+        outputs.push(("assignor", assignor, assignor_calls.into()));
         outputs.extend(self.compare_state(&expect)?);
-        step.all_read()?;
-        expect.all_read().map(|()| outputs)
+        step.check_all_read()?;
+        expect.check_all_read().map(|()| outputs)
     }
 
     /// Returns the records since the last call, and the response to the current request, even if it
@@ -178,74 +184,84 @@ impl Replay {
         let inspect = self.coordinator.inspect();
         let mut records = inspect.gathered_records();
         let waiting = inspect.waiting_responses().find(|(request, _)| *request == self.request);
-        let mut own = waiting.map(|(_, response)| response.clone());
-        records.drain(..std::mem::replace(&mut self.compared, records.len()));
+        let mut current_response = waiting.map(|(_, response)| response.clone());
+        records.drain(..std::mem::replace(&mut self.compared_records, records.len()));
         while let Some(output) = self.coordinator.poll() {
             match output {
                 GroupOutput::Append(write) => {
-                    (self.write_in_flight, self.compared) = (Some(write), 0);
+                    (self.write_in_flight, self.compared_records) = (Some(write), 0);
                 }
                 GroupOutput::Respond { request, response } if request == self.request => {
-                    own = Some(response);
+                    current_response = Some(response);
                 }
                 _ => {}
             }
         }
-        (records, own)
+        (records, current_response)
     }
 
     /// Runs an operation. Returns its results, apart from a response.
-    fn operate(
+    fn run_operation(
         &mut self,
         op: &str,
         step: &Fields<'_>,
         expect: &Fields<'_>,
-    ) -> Result<Vec<Output>, String> {
+    ) -> Result<Vec<OutputPair>, String> {
         let request = self.request;
         match op {
             "image" => {
                 let delta = image_delta(step, &self.image)?;
                 let changes = self.image.apply(&delta).map_err(|error| error.to_string())?;
-                self.with(|coordinator, env| coordinator.image_changed(&changes, env));
+                self.with_coordinator(|coordinator, env| coordinator.image_changed(&changes, env));
             }
             "heartbeat" => self.heartbeat(step)?,
             "classic_join" => self.classic_join(step)?,
             "may_commit" | "may_fetch" | "reads_topic" => {
-                return self.clone().probe_offsets(op, step, expect);
+                return self.clone().try_offset_request(op, step, expect);
             }
-            "timer" => self.fire(step.string("timer")?)?,
+            "timer" => self.fire_timer(step.string("timer")?)?,
             "group_config" => {
                 let (group, overrides) =
                     (step.string("group_id")?, overrides_of(&step.object("config")?)?);
                 self.overrides.insert(group.to_owned(), overrides.clone());
                 self.coordinator.configure_streams(group, overrides);
             }
+            // Writes the stored and the failed topology description epoch.
             "belief" => {
                 let (stored, failed) = (step.integer("stored")?, step.integer("failed")?);
                 let epochs = [(step.string("group_id")?, DescriptionEpochs { stored, failed })];
-                self.with(|coordinator, env| coordinator.write_description_epochs(0, &epochs, env));
+                self.with_coordinator(|coordinator, env| {
+                    coordinator.write_description_epochs(0, &epochs, env);
+                });
             }
             "delete_group" => {
                 let id = step.string("group_id")?;
-                self.with(|coordinator, env| coordinator.delete_groups(request, &[id], env));
+                self.with_coordinator(|coordinator, env| {
+                    coordinator.delete_groups(request, &[id], env);
+                });
             }
-            "sweep" => self.with(|coordinator, env| coordinator.inspect().sweep(env)),
+            // The periodic expiration of offsets and empty groups.
+            "sweep" => self.with_coordinator(|coordinator, env| coordinator.inspect().sweep(env)),
             "describe" => return self.describe(step.string("group_id")?, expect.value("group")?),
             "list" => return self.list(step, expect),
             "commit" => self.commit(),
             "rollback" => {
                 if let Some(write) = self.write_in_flight.take() {
                     let error = Err(ErrorCode::NotEnoughReplicas);
-                    self.with(|coordinator, env| coordinator.appended(write.id(), error, env));
+                    self.with_coordinator(|coordinator, env| {
+                        coordinator.appended(write.id(), error, env);
+                    });
                 }
-                self.compared = 0;
+                self.compared_records = 0;
                 // Kafka recomputes a large assignment immediately. Skip the crate's backoff, so
                 // that the remaining steps can be compared.
                 let inspect = self.coordinator.inspect();
                 let ids: Vec<_> = inspect.streams_groups().map(|(id, _)| id.to_owned()).collect();
                 for id in &ids {
-                    if self.with(|groups, env| groups.inspect().end_rebalance_backoff(id, env)) {
-                        pins::deviate("rebalance_backoff");
+                    if self.with_coordinator(|groups, env| {
+                        groups.inspect().end_rebalance_backoff(id, env)
+                    }) {
+                        pins::report_deviation("rebalance_backoff");
                     }
                 }
             }
@@ -263,7 +279,7 @@ impl Replay {
         Ok(Vec::new())
     }
 
-    fn describe(&self, group_id: &str, expected: &Value) -> Result<Vec<Output>, String> {
+    fn describe(&self, group_id: &str, expected: &Value) -> Result<Vec<OutputPair>, String> {
         let mut actual = match self.coordinator.describe_streams_group(group_id) {
             Ok(group) => group_value(&group),
             Err(error) => json!({"error": error.code().code()}),
@@ -275,8 +291,8 @@ impl Replay {
         Ok(vec![("group", expected.clone(), actual)])
     }
 
-    fn list(&self, step: &Fields<'_>, expect: &Fields<'_>) -> Result<Vec<Output>, String> {
-        let states = step.find("states").into_iter().flat_map(items).map(text);
+    fn list(&self, step: &Fields<'_>, expect: &Fields<'_>) -> Result<Vec<OutputPair>, String> {
+        let states = step.find("states").into_iter().flat_map(array_items).map(str_of);
         let states = states.collect::<Result<Vec<_>, _>>()?;
         let filter = GroupFilter { states: &states, types: &["streams"] };
         let groups = self.coordinator.list(&filter).map_err(|code| code.to_string())?;
@@ -292,13 +308,13 @@ impl Replay {
             self.log
                 .extend(write.records().map(|(key, value)| (key.into(), value.map(Into::into))));
             let end = self.log.len() as i64;
-            self.with(|coordinator, env| {
+            self.with_coordinator(|coordinator, env| {
                 coordinator.appended(write.id(), Ok(first), env);
                 coordinator.committed(end, env);
             });
             self.take_outputs();
         }
-        self.compared = 0;
+        self.compared_records = 0;
     }
 
     fn reload(&mut self, mode: &str) -> Result<(), String> {
@@ -311,13 +327,13 @@ impl Replay {
         for (group, overrides) in &self.overrides {
             self.coordinator.configure_streams(group, overrides.clone());
         }
-        self.with(GroupCoordinator::loaded);
+        self.with_coordinator(GroupCoordinator::loaded);
         Ok(())
     }
 }
 
 fn record_of(record: &Value) -> Result<Record, String> {
-    Ok((bytes_of(text(&record["key"])?)?, record["value"].as_str().map(bytes_of).transpose()?))
+    Ok((bytes_of(str_of(&record["key"])?)?, record["value"].as_str().map(bytes_of).transpose()?))
 }
 
 /// Checks that a record that Kafka wrote decodes and re-encodes to the same bytes.
@@ -328,5 +344,5 @@ fn check_round_trip(record: &Record) -> Result<(), String> {
     };
     let (mut key, mut value) = (Vec::new(), Vec::new());
     read.encode_key(&mut key).map_err(|error| error.to_string())?;
-    same("record", record, &(key, read.encode_value(&mut value).then_some(value)))
+    check_eq("record", record, &(key, read.encode_value(&mut value).then_some(value)))
 }

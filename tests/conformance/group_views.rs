@@ -6,14 +6,14 @@ use kafka_coordination::group::offsets::{
 };
 use serde_json::Value;
 
-/// Calls `with` with the `GroupView` that a request of this member is validated against.
+/// Calls `callback` with the `GroupView` that a request of this member is validated against.
 pub(crate) fn with_view<R>(
     view: Option<&Value>,
     member_id: &str,
     instance_id: Option<&str>,
-    with: impl FnOnce(Option<&GroupView<'_>>) -> R,
+    callback: impl FnOnce(Option<&GroupView<'_>>) -> R,
 ) -> R {
-    let Some(view) = view else { return with(None) };
+    let Some(view) = view else { return callback(None) };
     let subscribes = |topic: &str| {
         let topics = view["subscribed_topics"].as_array();
         topics.is_some_and(|topics| topics.iter().any(|other| other == topic))
@@ -29,7 +29,7 @@ pub(crate) fn with_view<R>(
                 let found = members.find(|(_, member)| member["instance"] == instance_id)?;
                 Some(found.0.as_str())
             });
-            with(Some(&GroupView::Classic(ClassicView {
+            callback(Some(&GroupView::Classic(ClassicView {
                 state: match view["state"].as_str() {
                     Some("Empty") => ClassicState::Empty,
                     Some("PreparingRebalance") => ClassicState::PreparingRebalance,
@@ -40,35 +40,37 @@ pub(crate) fn with_view<R>(
                 },
                 state_time: time("state_timestamp_ms"),
                 protocol_type: view["protocol_type"].as_str(),
-                generation: number(&view["generation"]),
+                generation: as_i32(&view["generation"]),
                 topics,
                 has_member: member.is_some(),
                 instance_member,
-                has_pending_members: view["pending_members"].as_i64().is_some_and(|many| many > 0),
+                has_pending_members: view["pending_members"]
+                    .as_i64()
+                    .is_some_and(|count| count > 0),
             })))
         }
         Some("consumer") => {
             let assignment_epoch = |offset: &OffsetToCommit<'_>| {
                 let id = format!("{:032x}", offset.topic_id.as_u128());
                 let partition = offset.partition.to_string();
-                let epoch = |name| member?.get(name)?.get(&id)?.get(&partition).map(number);
+                let epoch = |name| member?.get(name)?.get(&id)?.get(&partition).map(as_i32);
                 epoch("assigned").or_else(|| epoch("revoking"))
             };
-            with(Some(&GroupView::Consumer(ConsumerView {
+            callback(Some(&GroupView::Consumer(ConsumerView {
                 empty_since: time("empty_since_ms"),
                 topics,
                 member: member.map(|member| MemberView {
-                    epoch: number(&member["epoch"]),
+                    epoch: as_i32(&member["epoch"]),
                     is_classic: member["classic"] == true,
                     assignment_epoch: &assignment_epoch,
                 }),
             })))
         }
-        Some("share") => with(Some(&GroupView::Share)),
+        Some("share") => callback(Some(&GroupView::Share)),
         other => panic!("unknown type {other:?}"),
     }
 }
 
-fn number(value: &Value) -> i32 {
-    value.as_i64().and_then(|number| i32::try_from(number).ok()).expect("a number of 32 bits")
+fn as_i32(value: &Value) -> i32 {
+    value.as_i64().and_then(|as_i32| i32::try_from(as_i32).ok()).expect("a number of 32 bits")
 }

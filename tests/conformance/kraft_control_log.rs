@@ -1,10 +1,10 @@
 //! `kraft_control_log`: the voter set and `kraft.version` that are read from a changing log and its
 //! snapshots.
 
-use crate::fields::{Fields, same};
+use crate::fields::{Fields, check_eq};
 use crate::pins;
 use crate::quorum::voters;
-use crate::runner::{Outcome, Subject};
+use crate::runner::{Outcome, VectorSuite};
 use kafka_coordination::Timestamp;
 use kafka_coordination::kraft::log::{
     ControlLog, ControlRecord, LeaderChange, NextRead, OffsetAndEpoch,
@@ -13,25 +13,25 @@ use kafka_coordination::kraft::voters::{KRaftVersion, VoterSet};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-pub(crate) const SUBJECT: Subject =
-    Subject { folder: "kraft_control_log", documentation: &[], replay };
+pub(crate) const SUITE: VectorSuite =
+    VectorSuite { folder: "kraft_control_log", excluded_files: &[], replay };
 
 fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let list = |value: &Value| voters(value.as_array().ok_or("not a list")?);
-    let sets = scenario.list("voter_sets")?.iter().map(list);
-    let sets: Vec<VoterSet> = sets.collect::<Result<_, _>>()?;
-    let static_voters = sets[scenario.integer::<usize>("static_voter_set")?].clone();
-    let rewound_differs = scenario.boolean("rewound_differs")?;
+    let voter_sets = scenario.list("voter_sets")?.iter().map(list);
+    let voter_sets: Vec<VoterSet> = voter_sets.collect::<Result<_, _>>()?;
+    let static_voters = voter_sets[scenario.integer::<usize>("static_voter_set")?].clone();
+    let has_deviation = scenario.boolean("rewound_differs")?;
     let gauges = Gauges { ignores_static_voters: false, voters: static_voters.len() };
-    let machine = ControlLog::new(static_voters);
-    let mut replay = Replay { sets, log: Log::default(), machine, gauges };
-    same("initial state", scenario.value("initial_state")?, &replay.state()?)?;
+    let control_log = ControlLog::new(static_voters);
+    let mut replay = Replay { voter_sets, log: Log::default(), control_log, gauges };
+    check_eq("initial state", scenario.value("initial_state")?, &replay.state()?)?;
     for (number, step) in scenario.list("ops")?.iter().enumerate() {
         let mut run = || {
             let step = Fields::of(step)?;
-            pins::deviate_as_labelled(&step);
+            pins::report_labelled_deviations(&step);
             let continues = replay.step(&step)?;
-            step.all_read()?;
+            step.check_all_read()?;
             Ok::<_, String>(continues)
         };
         let continues =
@@ -40,13 +40,13 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
             break;
         }
     }
-    Ok(if rewound_differs { Outcome::Deviated } else { Outcome::AsKafka })
+    Ok(if has_deviation { Outcome::Deviated } else { Outcome::MatchesKafka })
 }
 
 struct Replay {
-    sets: Vec<VoterSet>,
+    voter_sets: Vec<VoterSet>,
     log: Log,
-    machine: ControlLog,
+    control_log: ControlLog,
     gauges: Gauges,
 }
 
@@ -67,15 +67,15 @@ impl Gauges {
         }
     }
 
-    fn on_truncation(&mut self, machine: &ControlLog) {
-        self.voters = machine.voters().len();
-        self.ignores_static_voters &= machine.voters_offset().is_some();
+    fn on_truncation(&mut self, control_log: &ControlLog) {
+        self.voters = control_log.voters().len();
+        self.ignores_static_voters &= control_log.voters_offset().is_some();
     }
 }
 
 /// A batch: control records, or a count of data records.
 #[derive(Clone)]
-enum Content {
+enum BatchContent {
     Data(i64),
     Control(Vec<Record>),
 }
@@ -83,22 +83,22 @@ enum Content {
 /// A record that can be passed to the state machine, or one that the reader rejects.
 #[derive(Clone)]
 enum Record {
-    Known(ControlRecord),
-    Refused,
+    Valid(ControlRecord),
+    Rejected,
 }
 
 /// A batch in the log.
 #[derive(Clone)]
-struct Stored {
+struct StoredBatch {
     base_offset: i64,
-    content: Content,
+    content: BatchContent,
 }
 
-impl Stored {
+impl StoredBatch {
     fn last_offset(&self) -> i64 {
         let count = match &self.content {
-            Content::Data(count) => *count,
-            Content::Control(records) => i64::try_from(records.len()).expect("a small number"),
+            BatchContent::Data(count) => *count,
+            BatchContent::Control(records) => i64::try_from(records.len()).expect("a small number"),
         };
         self.base_offset + count - 1
     }
@@ -107,11 +107,11 @@ impl Stored {
 /// The batches and snapshots of a log. The vectors give its start and end offsets.
 #[derive(Default)]
 struct Log {
-    batches: Vec<Stored>,
-    snapshots: BTreeMap<OffsetAndEpoch, Vec<Content>>,
+    batches: Vec<StoredBatch>,
+    snapshots: BTreeMap<OffsetAndEpoch, Vec<BatchContent>>,
     start_offset: i64,
     end_offset: i64,
-    latest: Option<OffsetAndEpoch>,
+    latest_snapshot: Option<OffsetAndEpoch>,
 }
 
 impl Log {
@@ -120,28 +120,28 @@ impl Log {
         self.start_offset = log.integer("start_offset")?;
         self.end_offset = log.integer("end_offset")?;
         log.value("last_fetched_epoch")?;
-        self.latest = match log.value("latest_snapshot_id")? {
+        self.latest_snapshot = match log.value("latest_snapshot_id")? {
             Value::Null => None,
-            id => Some(id_of(&Fields::of(id)?)?),
+            id => Some(snapshot_id(&Fields::of(id)?)?),
         };
-        log.all_read()
+        log.check_all_read()
     }
 }
 
 impl Replay {
-    fn index(&self, voters: &VoterSet) -> Option<usize> {
-        self.sets.iter().position(|set| set == voters)
+    fn voter_set_index(&self, voters: &VoterSet) -> Option<usize> {
+        self.voter_sets.iter().position(|set| set == voters)
     }
 
     fn state(&self) -> Result<Value, String> {
-        let machine = &self.machine;
-        let ignores = self.gauges.ignores_static_voters && machine.voters_offset().is_some();
-        same("ignores static voters", &ignores, &machine.ignores_static_voters())?;
+        let control_log = &self.control_log;
+        let ignores = self.gauges.ignores_static_voters && control_log.voters_offset().is_some();
+        check_eq("ignores static voters", &ignores, &control_log.ignores_static_voters())?;
         Ok(json!({
-            "next_offset": machine.next_offset(),
-            "last_voter_set": self.index(machine.voters()),
-            "last_voter_set_offset": machine.voters_offset(),
-            "last_kraft_version": machine.kraft_version().level(),
+            "next_offset": control_log.next_offset(),
+            "last_voter_set": self.voter_set_index(control_log.voters()),
+            "last_voter_set_offset": control_log.voters_offset(),
+            "last_kraft_version": control_log.kraft_version().level(),
             "ignored_static_voters": self.gauges.ignores_static_voters,
             "number_of_voters": self.gauges.voters,
         }))
@@ -150,12 +150,12 @@ impl Replay {
     /// Runs a step. Returns whether the scenario continues.
     fn step(&mut self, step: &Fields<'_>) -> Result<bool, String> {
         let op = step.string("op")?;
-        // Kafka's result and error. `rewound` has the values that apply if truncation lowers
-        // `next_offset`, as it does in the crate.
+        // Kafka's result and error. The step's field `rewound` has the values that apply if
+        // truncation lowers `next_offset`, as it does in the crate.
         let (kafka_result, kafka_error) = (step.value("result")?, step.value("error")?);
-        let rewound = step.find("rewound").map(Fields::of).transpose()?;
-        let (result, error) = match &rewound {
-            Some(rewound) => (rewound.value("result")?, rewound.value("error")?),
+        let expect_fixed = step.find("rewound").map(Fields::of).transpose()?;
+        let (result, error) = match &expect_fixed {
+            Some(expect_fixed) => (expect_fixed.value("result")?, expect_fixed.value("error")?),
             None => (kafka_result, kafka_error),
         };
         let kafka_state = step.find("state");
@@ -175,12 +175,12 @@ impl Replay {
             Err(_) if op == "update_state" && error.is_string() => expected.clone(),
             Err(name) => name.clone(),
         };
-        same("answer", &expected, &actual)?;
+        check_eq("response", &expected, &actual)?;
         if op == "update_state" && response.is_err() {
             return Ok(false);
         }
         if let Some(state) = state {
-            same("state", state, &self.state()?)?;
+            check_eq("state", state, &self.state()?)?;
         }
         Ok(true)
     }
@@ -191,7 +191,7 @@ impl Replay {
                 let mut base_offset = self.log.end_offset;
                 step.integer::<i32>("epoch")?;
                 for content in self.contents(step.list("batches")?)? {
-                    let stored = Stored { base_offset, content };
+                    let stored = StoredBatch { base_offset, content };
                     base_offset = stored.last_offset() + 1;
                     self.log.batches.push(stored);
                 }
@@ -222,28 +222,28 @@ impl Replay {
     }
 
     fn query(&mut self, op: &str, step: &Fields<'_>) -> Result<Result<Value, String>, String> {
-        let refused = |_| String::from("ILLEGAL_ARGUMENT");
+        let illegal_argument = |_| String::from("ILLEGAL_ARGUMENT");
         Ok(match op {
             "update_state" => self.update_state().map(|()| Value::Null),
             "truncate_new_entries" => {
-                self.machine.truncate_to(step.integer("end_offset")?);
-                self.gauges.on_truncation(&self.machine);
+                self.control_log.truncate_to(step.integer("end_offset")?);
+                self.gauges.on_truncation(&self.control_log);
                 Ok(Value::Null)
             }
             "truncate_old_entries" => {
                 let start_offset: i64 = step.integer("start_offset")?;
-                self.machine.on_snapshot(start_offset.saturating_add(1));
+                self.control_log.on_snapshot(start_offset.saturating_add(1));
                 Ok(Value::Null)
             }
             "voter_set_at_offset" => {
-                let voters = self.machine.voters_at(step.integer("offset")?);
+                let voters = self.control_log.voters_at(step.integer("offset")?);
                 voters
-                    .map(|voters| json!(voters.and_then(|voters| self.index(voters))))
-                    .map_err(refused)
+                    .map(|voters| json!(voters.and_then(|voters| self.voter_set_index(voters))))
+                    .map_err(illegal_argument)
             }
             "kraft_version_at_offset" => {
-                let version = self.machine.kraft_version_at(step.integer("offset")?);
-                version.map(|version| json!(version.level())).map_err(refused)
+                let version = self.control_log.kraft_version_at(step.integer("offset")?);
+                version.map(|version| json!(version.level())).map_err(illegal_argument)
             }
             _ => return Err(String::from("unknown operation")),
         })
@@ -253,7 +253,7 @@ impl Replay {
     fn update_state(&mut self) -> Result<(), String> {
         loop {
             let (start, end) = (self.log.start_offset, self.log.end_offset);
-            match self.machine.next_read(self.log.latest, start, end) {
+            match self.control_log.next_read(self.log.latest_snapshot, start, end) {
                 NextRead::Nothing => return Ok(()),
                 NextRead::Snapshot(id) => {
                     let contents = &self.log.snapshots[&id];
@@ -261,33 +261,33 @@ impl Replay {
                     let header = ControlRecord::SnapshotHeader {
                         last_contained_log_timestamp: Timestamp::from_millis(0),
                     };
-                    if !matches!(first, Some(Content::Control(records)) if matches!(records.first(),
-                        Some(Record::Known(record)) if *record == header))
+                    if !matches!(first, Some(BatchContent::Control(records)) if matches!(records.first(),
+                        Some(Record::Valid(record)) if *record == header))
                     {
                         return Err(String::from("no header"));
                     }
                     let mut records = Vec::new();
                     for content in contents {
-                        if let Content::Control(of_batch) = content {
-                            records.extend(control_records(of_batch)?);
+                        if let BatchContent::Control(batch_records) = content {
+                            records.extend(control_records(batch_records)?);
                         }
                     }
-                    self.gauges.on_records(&records, !self.machine.static_voters().is_empty());
-                    let loaded = self.machine.load_snapshot(id.offset, records);
+                    self.gauges.on_records(&records, !self.control_log.static_voters().is_empty());
+                    let loaded = self.control_log.load_snapshot(id.offset, records);
                     loaded.map_err(|error| error.to_string())?;
                 }
                 NextRead::Log { from } => {
                     let batch = self.log.batches.iter().find(|batch| batch.last_offset() >= from);
                     let batch = batch.ok_or_else(|| format!("no batch at {from}"))?;
                     let read = match &batch.content {
-                        Content::Data(_) => {
-                            self.machine.on_data(batch.base_offset, batch.last_offset())
+                        BatchContent::Data(_) => {
+                            self.control_log.on_data(batch.base_offset, batch.last_offset())
                         }
-                        Content::Control(records) => {
+                        BatchContent::Control(records) => {
                             let records = control_records(records)?;
                             self.gauges
-                                .on_records(&records, !self.machine.static_voters().is_empty());
-                            self.machine.on_control_batch(batch.base_offset, &records)
+                                .on_records(&records, !self.control_log.static_voters().is_empty());
+                            self.control_log.on_control_batch(batch.base_offset, &records)
                         }
                     };
                     read.map_err(|error| error.to_string())?;
@@ -296,16 +296,16 @@ impl Replay {
         }
     }
 
-    fn contents(&self, batches: &[Value]) -> Result<Vec<Content>, String> {
+    fn contents(&self, batches: &[Value]) -> Result<Vec<BatchContent>, String> {
         let content = |value| {
             let batch = Fields::of(value)?;
             let content = if batch.boolean("control")? {
                 let records = batch.list("records")?.iter().map(|record| self.record(record));
-                Content::Control(records.collect::<Result<_, _>>()?)
+                BatchContent::Control(records.collect::<Result<_, _>>()?)
             } else {
-                Content::Data(batch.integer("count")?)
+                BatchContent::Data(batch.integer("count")?)
             };
-            batch.all_read()?;
+            batch.check_all_read()?;
             Ok(content)
         };
         batches.iter().map(content).collect()
@@ -313,7 +313,7 @@ impl Replay {
 
     fn record(&self, value: &Value) -> Result<Record, String> {
         let record = Fields::of(value)?;
-        let known = match record.string("type")? {
+        let control_record = match record.string("type")? {
             "LEADER_CHANGE" => Some(ControlRecord::LeaderChange(LeaderChange {
                 leader_id: record.integer("leader_id")?,
                 ..LeaderChange::default()
@@ -323,7 +323,7 @@ impl Replay {
                 version.ok().map(ControlRecord::KRaftVersion)
             }
             "KRAFT_VOTERS" => {
-                let voters = self.sets[record.integer::<usize>("voters")?].clone();
+                let voters = self.voter_sets[record.integer::<usize>("voters")?].clone();
                 Some(ControlRecord::Voters(voters))
             }
             "SNAPSHOT_HEADER" => Some(ControlRecord::SnapshotHeader {
@@ -333,25 +333,25 @@ impl Replay {
             "COMMIT" => None,
             other => return Err(format!("unknown type {other}")),
         };
-        record.all_read()?;
-        Ok(known.map_or(Record::Refused, Record::Known))
+        record.check_all_read()?;
+        Ok(control_record.map_or(Record::Rejected, Record::Valid))
     }
 }
 
 fn control_records(records: &[Record]) -> Result<Vec<ControlRecord>, String> {
     let record = |record: &Record| match record {
-        Record::Known(record) => Ok(record.clone()),
-        Record::Refused => Err(String::from("not a record of the quorum")),
+        Record::Valid(record) => Ok(record.clone()),
+        Record::Rejected => Err(String::from("not a record of the quorum")),
     };
     records.iter().map(record).collect()
 }
 
 fn id(step: &Fields<'_>) -> Result<OffsetAndEpoch, String> {
-    id_of(&step.object("id")?)
+    snapshot_id(&step.object("id")?)
 }
 
-fn id_of(id: &Fields<'_>) -> Result<OffsetAndEpoch, String> {
-    let id_of = OffsetAndEpoch::new(id.integer("offset")?, id.integer("epoch")?);
-    id.all_read()?;
-    Ok(id_of)
+fn snapshot_id(id: &Fields<'_>) -> Result<OffsetAndEpoch, String> {
+    let snapshot_id = OffsetAndEpoch::new(id.integer("offset")?, id.integer("epoch")?);
+    id.check_all_read()?;
+    Ok(snapshot_id)
 }

@@ -1,9 +1,9 @@
 //! `kraft_leader`: the state of a quorum leader, Kafka's `LeaderState`.
 
-use crate::fields::{Fields, integer, same};
+use crate::fields::{Fields, check_eq, integer};
 use crate::pins;
 use crate::quorum::{StepResult, endpoints_value, key, key_value, node, voters, voters_value};
-use crate::runner::{Outcome, Subject};
+use crate::runner::{Outcome, VectorSuite};
 use crate::value::optional_integer;
 use kafka_coordination::kraft::log::{ControlLog, ControlRecord, LogVoters};
 use kafka_coordination::kraft::voter_changes::{
@@ -14,33 +14,34 @@ use kafka_coordination::kraft::{DescribeVersion, ReplicaDescription, UpgradeErro
 use kafka_coordination::{Monotonic, Timestamp};
 use serde_json::{Value, json};
 
-pub(crate) const SUBJECT: Subject = Subject { folder: "kraft_leader", documentation: &[], replay };
+pub(crate) const SUITE: VectorSuite =
+    VectorSuite { folder: "kraft_leader", excluded_files: &[], replay };
 
 fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let init = scenario.object("init")?;
     let log = control_log(&init)?;
     let created = create(&init)?;
-    init.all_read()?;
+    init.check_all_read()?;
     let create_error = scenario.value("create_error")?;
     let initial_state = scenario.value("initial_state")?;
     let ops = scenario.list("ops")?;
     let Ok(leader) = created else {
-        same("creation", create_error, &json!("ILLEGAL_ARGUMENT"))?;
-        return Ok(Outcome::AsKafka);
+        check_eq("creation", create_error, &json!("ILLEGAL_ARGUMENT"))?;
+        return Ok(Outcome::MatchesKafka);
     };
-    same("creation", create_error, &Value::Null)?;
+    check_eq("creation", create_error, &Value::Null)?;
     let mut replay = Replay { log, next_offset: leader.epoch_start_offset(), leader };
     let state = replay.state();
-    same("initial state", &comparable(initial_state), &comparable(&state))?;
+    check_eq("initial state", &comparable(initial_state), &comparable(&state))?;
     for (number, op) in ops.iter().enumerate() {
         let step = Fields::of(op)?;
         let mut run = || {
             replay.step(&step)?;
-            step.all_read()
+            step.check_all_read()
         };
         run().map_err(|error| format!("op {} ({}): {error}", number + 1, op["op"]))?;
     }
-    Ok(Outcome::AsKafka)
+    Ok(Outcome::MatchesKafka)
 }
 
 fn create(init: &Fields<'_>) -> Result<Result<Leader, LeaderError>, String> {
@@ -62,17 +63,17 @@ fn control_log(init: &Fields<'_>) -> Result<ControlLog, String> {
     let voters = voters(init.list("voters")?)?;
     let level = ControlRecord::KRaftVersion(level(init, "kraft_version")?);
     let offset: Option<i64> = optional_integer(init.value("offset_of_voters")?)?;
-    let refused = |error| format!("{error:?}");
+    let debug_string = |error| format!("{error:?}");
     let Some(offset) = offset else {
         let mut log = ControlLog::new(voters);
         log.next_read(None, 0, 0);
-        log.on_control_batch(0, &[level]).map_err(refused)?;
+        log.on_control_batch(0, &[level]).map_err(debug_string)?;
         return Ok(log);
     };
     // Load the voters from a snapshot that ends right after them. Offset -1 means the bootstrap
     // checkpoint.
     let mut log = ControlLog::new(VoterSet::empty());
-    log.load_snapshot(offset + 1, [level, ControlRecord::Voters(voters)]).map_err(refused)?;
+    log.load_snapshot(offset + 1, [level, ControlRecord::Voters(voters)]).map_err(debug_string)?;
     Ok(log)
 }
 
@@ -110,20 +111,22 @@ impl Replay {
         let expired = step.find("expired_observers");
         let deviation = step.find("deviation").and_then(Value::as_str);
         let mut alternatives = Vec::new();
-        let recorded = |with: Option<&Value>| -> Result<Value, String> {
-            let member = |name: &str| {
-                let (recorded, fixed) = (step.find(name), with.and_then(|fixed| fixed.get(name)));
+        let recorded = |overrides: Option<&Value>| -> Result<Value, String> {
+            let field = |name: &str| {
+                let (recorded, fixed) =
+                    (step.find(name), overrides.and_then(|fixed| fixed.get(name)));
                 fixed.or(recorded).cloned()
             };
             Ok(json!({
-                "result": member("result"), "error": member("error"),
-                "high_watermark": member("high_watermark"),
-                "batches": member("batches").unwrap_or_else(|| json!([])),
+                "result": field("result"), "error": field("error"),
+                "high_watermark": field("high_watermark"),
+                "batches": field("batches").unwrap_or_else(|| json!([])),
             }))
         };
         match (deviation, fixed) {
             (None, _) => alternatives.push(recorded(None)?),
             // Observers expire on `DescribeQuorum`, as in Kafka, or when a new observer fetches.
+            // `item 13` is the vectors' label for the deviation in when observers expire.
             (Some("item 13"), fixed) if fixed.is_some() || expired.is_some() => {
                 alternatives.push(recorded(None)?);
                 alternatives.extend(fixed.map(|fixed| recorded(Some(fixed))).transpose()?);
@@ -135,15 +138,15 @@ impl Replay {
                 recorded(None)?;
             }
         }
-        if pins::deviate_as_labelled(step) {
-            pins::output("response", &actual);
+        if pins::report_labelled_deviations(step) {
+            pins::record_output("response", &actual);
         }
         let Some(first) = alternatives.first() else { return Ok(()) };
         let actual = comparable(&actual);
         let matches =
             |expected: &Value| without_expired_observers(expected, expired, &actual) == actual;
         if !alternatives.iter().map(comparable).any(|expected| matches(&expected)) {
-            return same("answer", &comparable(first), &actual);
+            return check_eq("response", &comparable(first), &actual);
         }
         Ok(())
     }
@@ -172,8 +175,10 @@ impl Replay {
                 step.value("metadata")?;
                 let end_offset = step.integer("end_offset")?;
                 let appended = leader.appended(end_offset, &voters);
-                match appended.and_then(|moved| Ok(leader.flushed(end_offset)?.or(moved))) {
-                    Ok(moved) => Ok(json!(moved.is_some())),
+                match appended.and_then(|new_high_watermark| {
+                    Ok(leader.flushed(end_offset)?.or(new_high_watermark))
+                }) {
+                    Ok(new_high_watermark) => Ok(json!(new_high_watermark.is_some())),
                     Err(_) => Err("ILLEGAL_STATE"),
                 }
             }
@@ -184,7 +189,9 @@ impl Replay {
                     step.integer("fetch_offset")?,
                     now(step)?,
                 );
-                fetched.map(|moved| json!(moved.is_some())).map_err(|_| "ILLEGAL_STATE")
+                fetched
+                    .map(|new_high_watermark| json!(new_high_watermark.is_some()))
+                    .map_err(|_| "ILLEGAL_STATE")
             }
             "update_check_quorum_for_following_voter" => {
                 let received = leader.heard_from(key(step.value("key")?)?, now(step)?);
@@ -391,9 +398,9 @@ fn description(leader: &mut Leader, now: Monotonic, timestamp: Timestamp) -> Val
 /// strings to numbers.
 fn comparable(value: &Value) -> Value {
     match value {
-        Value::Object(members) => {
-            let members = members.iter().filter(|(name, _)| *name != "metadata");
-            members.map(|(name, member)| (name.clone(), comparable(member))).collect()
+        Value::Object(fields) => {
+            let fields = fields.iter().filter(|(name, _)| *name != "metadata");
+            fields.map(|(name, field)| (name.clone(), comparable(field))).collect()
         }
         Value::Array(elements) => elements.iter().map(comparable).collect(),
         Value::String(string) if string.len() <= 20 && !string.starts_with('0') => {
@@ -407,13 +414,13 @@ fn comparable(value: &Value) -> Value {
 fn without_expired_observers(expected: &Value, expired: Option<&Value>, actual: &Value) -> Value {
     let mut expected = expected.clone();
     let has = |keys: &Value, key: &Value| keys.as_array().is_some_and(|keys| keys.contains(key));
-    let known = |key: &Value| {
+    let is_in_actual = |key: &Value| {
         let states = actual.pointer("/result/observer_states").and_then(Value::as_array);
         states.is_some_and(|states| states.iter().any(|state| &state["key"] == key))
     };
     let states = expected.pointer_mut("/result/observer_states").and_then(Value::as_array_mut);
     if let (Some(expired), Some(states)) = (expired, states) {
-        states.retain(|state| !has(expired, &state["key"]) || known(&state["key"]));
+        states.retain(|state| !has(expired, &state["key"]) || is_in_actual(&state["key"]));
     }
     expected
 }

@@ -1,13 +1,13 @@
 //! The epoch states of one replica, their transitions and what is persisted: Kafka's `QuorumState`.
 
-use crate::fields::{Fields, integer, same};
+use crate::fields::{Fields, check_eq, integer};
 use crate::kraft_quorum_state::{election_state, file_as_json};
 use crate::pins;
 use crate::quorum::{
     endpoints, endpoints_value, key, key_value, keys, optional_directory, supported_versions,
     voters,
 };
-use crate::runner::{Outcome, Subject};
+use crate::runner::{Outcome, VectorSuite};
 use crate::value::optional_integer;
 use kafka_coordination::kraft::inside::{Entered, EpochState, QuorumState, VoteTally, VoterAnswer};
 use kafka_coordination::kraft::log::LogVoters;
@@ -21,25 +21,26 @@ use std::collections::VecDeque;
 use std::num::NonZeroU32;
 
 /// Vectors of the epoch states.
-pub(crate) const SUBJECT: Subject = Subject { folder: "kraft_quorum", documentation: &[], replay };
+pub(crate) const SUITE: VectorSuite =
+    VectorSuite { folder: "kraft_quorum", excluded_files: &[], replay };
 
 fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let mut replica = Replica::of(scenario)?;
-    let last = scenario.find("deviation_from_step").map(integer::<usize>).transpose()?;
+    let diverges_at = scenario.find("deviation_from_step").map(integer::<usize>).transpose()?;
     for (number, step) in scenario.list("ops")?.iter().enumerate() {
-        if last == Some(number) {
-            pins::diverge("deviation_from_step");
+        if diverges_at == Some(number) {
+            pins::report_divergence("deviation_from_step");
         }
         let mut run = || {
             let step = Fields::of(step)?;
             replica.step(&step)?;
-            step.all_read()
+            step.check_all_read()
         };
         run()
             .or_else(pins::step_error)
             .map_err(|error| format!("step {number} ({}): {error}", step["op"]))?;
     }
-    Ok(Outcome::AsKafka)
+    Ok(Outcome::MatchesKafka)
 }
 
 /// The random values that Kafka generated in a step, in order.
@@ -51,9 +52,9 @@ impl Random for RecordedRandom {
         if pins::has_diverged() {
             return self.0.pop_front().unwrap_or(0) % bound;
         }
-        let draw = self.0.pop_front().expect("a draw that Kafka does not make");
-        assert!(draw < bound.get(), "{draw} is not below {bound}");
-        draw
+        let value = self.0.pop_front().expect("Kafka also generated a random value here");
+        assert!(value < bound.get(), "{value} is not below {bound}");
+        value
     }
 }
 
@@ -97,7 +98,7 @@ impl Replica {
             now: Monotonic::from_millis(scenario.integer("now")?),
             quorum: None,
         };
-        config.all_read()?;
+        config.check_all_read()?;
         for entry in scenario.list("log_entries")? {
             replica.apply_control_batch(&Fields::of(entry)?)?;
         }
@@ -110,7 +111,7 @@ impl Replica {
         }
         let expected = scenario.value("stored_file")?.as_str().map(file_as_json).transpose()?;
         let actual = replica.file.as_deref().map(file_as_json).transpose()?;
-        same("stored_file", &expected, &actual)?;
+        check_eq("stored_file", &expected, &actual)?;
         Ok(replica)
     }
 
@@ -127,22 +128,22 @@ impl Replica {
     }
 
     fn step(&mut self, step: &Fields<'_>) -> Result<(), String> {
-        let deviates = pins::deviate_as_labelled(step);
-        let fixed = step.find("expect_fixed").map(Fields::of).transpose()?;
-        let expected = |member: &str| {
-            let recorded = step.find(member);
-            fixed.as_ref().and_then(|fixed| fixed.find(member)).or(recorded)
+        let deviates = pins::report_labelled_deviations(step);
+        let expect_fixed = step.find("expect_fixed").map(Fields::of).transpose()?;
+        let expected = |field: &str| {
+            let recorded = step.find(field);
+            expect_fixed.as_ref().and_then(|expect_fixed| expect_fixed.find(field)).or(recorded)
         };
-        let draws = expected("random").and_then(Value::as_array).into_iter().flatten();
-        let mut random = RecordedRandom(draws.map(integer).collect::<Result<_, _>>()?);
+        let values = expected("random").and_then(Value::as_array).into_iter().flatten();
+        let mut random = RecordedRandom(values.map(integer).collect::<Result<_, _>>()?);
         let before = self.file.clone();
         self.writes = 0;
 
         let outcome = self.run(step, &mut random)?;
         let [result, error, writes, state] = ["result", "error", "writes", "state"].map(expected);
         let file = expected("file").filter(|file| !file.is_null());
-        if let Some(fixed) = &fixed {
-            fixed.all_read()?;
+        if let Some(expect_fixed) = &expect_fixed {
+            expect_fixed.check_all_read()?;
         }
 
         let (actual_result, actual_error) = match outcome {
@@ -150,24 +151,24 @@ impl Replica {
             Err(error) => (Value::Null, json!(error)),
         };
         let actual_state =
-            self.quorum.as_ref().map(|quorum| state_value(quorum, self.latest(), self.now));
-        if pins::has_diverged() || deviates && fixed.is_none() {
+            self.quorum.as_ref().map(|quorum| state_value(quorum, self.latest_voters(), self.now));
+        if pins::has_diverged() || deviates && expect_fixed.is_none() {
             let actual = json!([actual_result, actual_error, self.writes, actual_state, self.file]);
-            pins::output(step.string("op")?, actual);
+            pins::record_output(step.string("op")?, actual);
             return Ok(());
         }
-        same("error", &error, &Some(&actual_error))?;
-        same("result", &result, &Some(&actual_result))?;
-        same("draws left", &0, &random.0.len())?;
-        same("writes", &integer(writes.ok_or("no writes")?)?, &self.writes)?;
+        check_eq("error", &error, &Some(&actual_error))?;
+        check_eq("result", &result, &Some(&actual_result))?;
+        check_eq("unused random values", &0, &random.0.len())?;
+        check_eq("writes", &integer(writes.ok_or("no writes")?)?, &self.writes)?;
         // Kafka may rewrite a file with its voters in another order, so files are compared by
         // content.
-        let parse_file = |file: &Option<String>| file.as_deref().map(file_members).transpose();
+        let parse_file = |file: &Option<String>| file.as_deref().map(file_fields).transpose();
         let expected =
             file.map_or_else(|| parse_file(&before), |file| Ok(Some(normalised(file))))?;
-        same("file", &expected, &parse_file(&self.file)?)?;
+        check_eq("file", &expected, &parse_file(&self.file)?)?;
         let state = state.map(normalised).filter(|state| !state.is_null());
-        same("state", &state, &actual_state)
+        check_eq("state", &state, &actual_state)
     }
 
     fn run(
@@ -217,7 +218,7 @@ impl Replica {
         Ok(outcome)
     }
 
-    fn latest(&self) -> LogVoters<'_> {
+    fn latest_voters(&self) -> LogVoters<'_> {
         LogVoters { voters: &self.voters, offset: self.voters_offset, kraft_version: self.version }
     }
 
@@ -230,7 +231,8 @@ impl Replica {
         let stored = self.file.as_ref().map(|file| ElectionState::from_file(file.as_bytes()));
         let stored = stored.transpose().map_err(|error| error.to_string())?;
         let config = self.config.clone();
-        let started = QuorumState::start(config, stored, epoch, self.latest(), random, self.now);
+        let started =
+            QuorumState::start(config, stored, epoch, self.latest_voters(), random, self.now);
         Ok(match started {
             Ok(started) => self.write(&started.persist).map(|()| {
                 self.quorum = Some(started.quorum);
@@ -258,12 +260,18 @@ impl Replica {
         step: &Fields<'_>,
         random: &mut RecordedRandom,
     ) -> Result<Option<Result<Entered, TransitionError>>, String> {
-        let (latest, now) = (self.latest(), self.now);
+        let (latest_voters, now) = (self.latest_voters(), self.now);
         let kind = quorum.state().kind();
         Ok(Some(match op {
             "transition_to_unattached" => {
                 let leader_id = optional_integer(step.value("leader_id")?)?;
-                quorum.become_unattached(step.integer("epoch")?, leader_id, latest, random, now)
+                quorum.become_unattached(
+                    step.integer("epoch")?,
+                    leader_id,
+                    latest_voters,
+                    random,
+                    now,
+                )
             }
             "unattached_add_voted_state" | "prospective_add_voted_state" => {
                 let (epoch, key) = (step.integer("epoch")?, key(step.value("key")?)?);
@@ -273,22 +281,22 @@ impl Replica {
                 {
                     return Ok(Some(Err(TransitionError::State(kind))));
                 }
-                quorum.vote_for(epoch, key, latest, random, now)
+                quorum.vote_for(epoch, key, latest_voters, random, now)
             }
-            "transition_to_prospective" => quorum.become_prospective(latest, random, now),
-            "transition_to_candidate" => quorum.become_candidate(latest, random, now),
+            "transition_to_prospective" => quorum.become_prospective(latest_voters, random, now),
+            "transition_to_candidate" => quorum.become_candidate(latest_voters, random, now),
             "transition_to_follower" => {
                 let (epoch, leader_id) = (step.integer("epoch")?, step.integer("leader_id")?);
                 let endpoints = endpoints(step.list("endpoints")?)?;
-                quorum.become_follower(epoch, leader_id, endpoints, latest, now)
+                quorum.become_follower(epoch, leader_id, endpoints, latest_voters, now)
             }
             "transition_to_leader" => {
                 let epoch_start_offset = step.integer("epoch_start_offset")?;
-                quorum.become_leader(epoch_start_offset, latest, now)
+                quorum.become_leader(epoch_start_offset, latest_voters, now)
             }
             "transition_to_resigned" => {
                 let successors = keys(step.list("preferred_successors")?)?;
-                quorum.become_resigned(successors, latest, random, now)
+                quorum.become_resigned(successors, latest_voters, random, now)
             }
             _ => return Ok(None),
         }))
@@ -348,16 +356,19 @@ impl Replica {
             ("leader_update_local_state", state) => {
                 let end_offset = step.integer("end_offset")?;
                 let EpochState::Leader(leader) = state else { return Ok(Err("ILLEGAL_STATE")) };
-                let moved = leader.appended(end_offset, &self.voters).and_then(|appended| {
-                    Ok(appended.is_some() | leader.flushed(end_offset)?.is_some())
-                });
-                moved.map(Value::from).map_err(|_| "ILLEGAL_ARGUMENT")
+                let watermark_change =
+                    leader.appended(end_offset, &self.voters).and_then(|appended| {
+                        Ok(appended.is_some() | leader.flushed(end_offset)?.is_some())
+                    });
+                watermark_change.map(Value::from).map_err(|_| "ILLEGAL_ARGUMENT")
             }
             ("leader_update_replica_state", state) => {
                 let (key, offset) = (key(step.value("key")?)?, step.integer("fetch_offset")?);
                 let EpochState::Leader(leader) = state else { return Ok(Err("ILLEGAL_STATE")) };
-                let moved = leader.fetched(key, offset, now);
-                moved.map(|moved| moved.is_some().into()).map_err(|_| "ILLEGAL_STATE")
+                let watermark_change = leader.fetched(key, offset, now);
+                watermark_change
+                    .map(|watermark_change| watermark_change.is_some().into())
+                    .map_err(|_| "ILLEGAL_STATE")
             }
             ("resigned_acknowledge", state) => {
                 let id = step.integer("id")?;
@@ -379,7 +390,7 @@ fn error_name(op: &str, error: TransitionError) -> &'static str {
 }
 
 fn tally_json(tally: &VoteTally) -> Value {
-    let ids = |verdict| tally.voters(verdict).map(|key| key.id).collect::<Vec<_>>();
+    let ids = |vote| tally.voters(vote).map(|key| key.id).collect::<Vec<_>>();
     let unrecorded: Vec<_> =
         tally.voters(VoterAnswer::Unrecorded).map(|key| key_value(&key)).collect();
     json!({
@@ -392,7 +403,11 @@ fn tally_json(tally: &VoteTally) -> Value {
 }
 
 /// Converts a state to the JSON of the vectors.
-pub(crate) fn state_value(quorum: &QuorumState, latest: LogVoters<'_>, now: Monotonic) -> Value {
+pub(crate) fn state_value(
+    quorum: &QuorumState,
+    latest_voters: LogVoters<'_>,
+    now: Monotonic,
+) -> Value {
     let state = quorum.state();
     let mut value = json!({
         "name": format!("{:?}", state.kind()),
@@ -401,8 +416,8 @@ pub(crate) fn state_value(quorum: &QuorumState, latest: LogVoters<'_>, now: Mono
         "leader_endpoints": state.leader_endpoints().map_or_else(|| json!([]), endpoints_value),
         "voted_key": state.voted_key().map(|key| key_value(&key)),
         "high_watermark": state.high_watermark(),
-        "is_observer": quorum.is_observer(latest),
-        "is_only_voter": quorum.is_only_voter(latest),
+        "is_observer": quorum.is_observer(latest_voters),
+        "is_only_voter": quorum.is_only_voter(latest_voters),
         "has_remote_leader": quorum.has_remote_leader(),
     });
     let fields = value.as_object_mut().expect("an object");
@@ -451,7 +466,7 @@ pub(crate) fn state_value(quorum: &QuorumState, latest: LogVoters<'_>, now: Mono
 
 /// Converts large integers from strings to numbers, and sorts the lists that are sets.
 pub(crate) fn normalised(value: &Value) -> Value {
-    const SETS: [&str; 7] = [
+    const UNORDERED_FIELDS: [&str; 7] = [
         "current_voters",
         "leader_endpoints",
         "granting_voters",
@@ -461,29 +476,31 @@ pub(crate) fn normalised(value: &Value) -> Value {
         "voter_ids",
     ];
     match value {
-        Value::Object(members) => members
+        Value::Object(fields) => fields
             .iter()
-            .map(|(name, member)| {
-                let mut member = normalised(member);
-                if let (true, Value::Array(set)) = (SETS.contains(&name.as_str()), &mut member) {
+            .map(|(name, field)| {
+                let mut field = normalised(field);
+                if let (true, Value::Array(set)) =
+                    (UNORDERED_FIELDS.contains(&name.as_str()), &mut field)
+                {
                     set.sort_by_key(Value::to_string);
                 }
                 let is_number = name.ends_with("_ms") || name == "high_watermark";
-                if let (true, Ok(number)) = (is_number, integer::<i64>(&member)) {
-                    member = json!(number);
+                if let (true, Ok(number)) = (is_number, integer::<i64>(&field)) {
+                    field = json!(number);
                 }
-                (name.clone(), member)
+                (name.clone(), field)
             })
             .collect(),
-        Value::Array(members) => members.iter().map(normalised).collect(),
+        Value::Array(elements) => elements.iter().map(normalised).collect(),
         value => value.clone(),
     }
 }
 
 /// Parses a `quorum-state` file into JSON with the field names of the vectors.
-fn file_members(string: &str) -> Result<Value, String> {
+fn file_fields(string: &str) -> Result<Value, String> {
     let file = file_as_json(string)?;
-    let mut members = json!({
+    let mut fields = json!({
         "data_version": file["data_version"],
         "leader_id": file["leaderId"],
         "leader_epoch": file["leaderEpoch"],
@@ -491,11 +508,11 @@ fn file_members(string: &str) -> Result<Value, String> {
     });
     if file["data_version"] == 0 {
         let voters = file["currentVoters"].as_array().ok_or("no voters")?;
-        members["current_voters"] = voters.iter().map(|voter| voter["voterId"].clone()).collect();
+        fields["current_voters"] = voters.iter().map(|voter| voter["voterId"].clone()).collect();
     } else {
         let directory = file["votedDirectoryId"].as_str().ok_or("no directory")?;
         let bits = directory.parse().map_or(0, DirectoryId::as_u128);
-        members["voted_directory_id"] = json!(format!("{bits:032x}"));
+        fields["voted_directory_id"] = json!(format!("{bits:032x}"));
     }
-    Ok(normalised(&members))
+    Ok(normalised(&fields))
 }

@@ -1,10 +1,10 @@
 //! The persisted election state and its file: Kafka's `ElectionState` and `FileQuorumStateStore`.
 
-use crate::fields::{Fields, integer, same};
+use crate::fields::{Fields, check_eq, integer};
 use crate::pins;
 use crate::producer_state::bytes_of;
 use crate::quorum::{key, optional_key};
-use crate::runner::{Outcome, Subject};
+use crate::runner::{Outcome, VectorSuite};
 use crate::value::optional_integer;
 use kafka_coordination::kraft::voters::KRaftVersion;
 use kafka_coordination::kraft::{ElectionState, QuorumStateError};
@@ -12,8 +12,8 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 
 /// Vectors of the quorum-state file.
-pub(crate) const SUBJECT: Subject =
-    Subject { folder: "kraft_quorum_state", documentation: &[], replay };
+pub(crate) const SUITE: VectorSuite =
+    VectorSuite { folder: "kraft_quorum_state", excluded_files: &[], replay };
 
 fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     match scenario.string("kind")? {
@@ -33,7 +33,7 @@ pub(crate) fn election_state(value: &Value) -> Result<ElectionState, String> {
     let leader_id = optional_integer(fields.value("leader_id")?)?;
     let voted_key = optional_key(fields.value("voted_key")?)?;
     let voters = fields.list("voters")?.iter().map(integer).collect::<Result<Vec<i32>, _>>()?;
-    fields.all_read()?;
+    fields.check_all_read()?;
     let state = match (leader_id, voted_key) {
         (Some(leader_id), voted_key) => {
             ElectionState::with_elected_leader(epoch, leader_id, voted_key, voters)
@@ -59,13 +59,13 @@ pub(crate) fn file_as_json(string: &str) -> Result<Value, String> {
 
 fn write(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let state = election_state(scenario.value("election_state")?)?;
-    same("error", &&Value::Null, &scenario.value("error")?)?;
+    check_eq("error", &&Value::Null, &scenario.value("error")?)?;
     let file = state.to_file(version(scenario, "kraft_version")?);
-    same("file", &file_as_json(scenario.string("file")?)?, &file_as_json(&file)?)?;
+    check_eq("file", &file_as_json(scenario.string("file")?)?, &file_as_json(&file)?)?;
     let read_back = ElectionState::from_file(file.as_bytes());
     let expected = election_state(scenario.value("read_back")?)?;
-    same("read_back", &Ok(expected), &read_back)?;
-    Ok(Outcome::AsKafka)
+    check_eq("read_back", &Ok(expected), &read_back)?;
+    Ok(Outcome::MatchesKafka)
 }
 
 fn read(scenario: &Fields<'_>) -> Result<Outcome, String> {
@@ -74,52 +74,52 @@ fn read(scenario: &Fields<'_>) -> Result<Outcome, String> {
         _ => bytes_of(scenario.string("file_bytes")?)?,
     };
     scenario.find("file_bytes");
-    let quirk = scenario.boolean("quirk")?;
+    let is_parser_quirk = scenario.boolean("quirk")?;
     let (result, error) = (scenario.value("result")?, scenario.value("error")?);
     match (ElectionState::from_file(&file), error.as_str()) {
-        (Ok(state), None) => same("result", &election_state(result)?, &state)?,
+        (Ok(state), None) => check_eq("result", &election_state(result)?, &state)?,
         (Err(error), Some(name)) => {
             let unsupported = matches!(error, QuorumStateError::UnsupportedVersion { .. });
             let expected = name == "ILLEGAL_STATE";
             // Kafka's JSON reader truncates a number to 16 bits.
-            same("is an unsupported version", &expected, &(unsupported && !quirk))?;
+            check_eq("is an unsupported version", &expected, &(unsupported && !is_parser_quirk))?;
         }
-        // On a file that is marked `quirk`, the crate may be stricter or more lenient than Kafka's
-        // JSON reader.
-        (actual @ Err(_), None) | (actual @ Ok(_), Some(_)) if quirk => {
-            pins::deviate("lenient JSON reader");
-            pins::output("result", format_args!("{actual:?}"));
+        // The vectors set `quirk` if the result depends on a peculiarity of Kafka's JSON parser. On
+        // such a file, the crate may be stricter or more lenient than Kafka.
+        (actual @ Err(_), None) | (actual @ Ok(_), Some(_)) if is_parser_quirk => {
+            pins::report_deviation("lenient JSON reader");
+            pins::record_output("result", format_args!("{actual:?}"));
         }
         (actual, _) => return Err(format!("expected {result} or {error}, got {actual:?}")),
     }
-    Ok(Outcome::AsKafka)
+    Ok(Outcome::MatchesKafka)
 }
 
 fn predicates(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let state = election_state(scenario.value("election_state")?)?;
-    let response = |fields: &Fields<'_>, actual: Result<bool, _>| match actual {
-        Ok(actual) => same("result", &fields.boolean("result")?, &actual)
-            .and_then(|()| same("error", &&Value::Null, &fields.value("error")?)),
-        Err(_) => same("error", &"ILLEGAL_ARGUMENT", &fields.string("error")?),
+    let check_result = |fields: &Fields<'_>, actual: Result<bool, _>| match actual {
+        Ok(actual) => check_eq("result", &fields.boolean("result")?, &actual)
+            .and_then(|()| check_eq("error", &&Value::Null, &fields.value("error")?)),
+        Err(_) => check_eq("error", &"ILLEGAL_ARGUMENT", &fields.string("error")?),
     };
     for entry in scenario.list("is_leader")? {
         let entry = Fields::of(entry)?;
-        response(&entry, state.is_leader(entry.integer("node_id")?))?;
+        check_result(&entry, state.is_leader(entry.integer("node_id")?))?;
     }
     for entry in scenario.list("is_voted_candidate")? {
         let entry = Fields::of(entry)?;
-        response(&entry, state.is_voted_candidate(key(entry.value("key")?)?))?;
+        check_result(&entry, state.is_voted_candidate(key(entry.value("key")?)?))?;
     }
-    same("has_leader", &scenario.boolean("has_leader")?, &state.leader_id().is_some())?;
-    same("has_voted", &scenario.boolean("has_voted")?, &state.voted_key().is_some())?;
+    check_eq("has_leader", &scenario.boolean("has_leader")?, &state.leader_id().is_some())?;
+    check_eq("has_voted", &scenario.boolean("has_voted")?, &state.voted_key().is_some())?;
     let sentinel = scenario.integer::<i32>("leader_id_or_sentinel")?;
-    same("leader_id_or_sentinel", &sentinel, &state.leader_id().unwrap_or(-1))?;
-    let called = scenario.object("leader_id_call")?;
-    let expected = optional_integer::<i32>(called.value("result")?)?;
-    same("leader_id", &expected, &state.leader_id())?;
-    let called = scenario.object("voted_key_call")?;
-    same("voted_key", &optional_key(called.value("result")?)?, &state.voted_key())?;
-    Ok(Outcome::AsKafka)
+    check_eq("leader_id_or_sentinel", &sentinel, &state.leader_id().unwrap_or(-1))?;
+    let call = scenario.object("leader_id_call")?;
+    let expected = optional_integer::<i32>(call.value("result")?)?;
+    check_eq("leader_id", &expected, &state.leader_id())?;
+    let call = scenario.object("voted_key_call")?;
+    check_eq("voted_key", &optional_key(call.value("result")?)?, &state.voted_key())?;
+    Ok(Outcome::MatchesKafka)
 }
 
 fn factory(scenario: &Fields<'_>) -> Result<Outcome, String> {
@@ -127,7 +127,7 @@ fn factory(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let leader_id = optional_integer(scenario.value("leader_id")?)?;
     let voted_key = optional_key(scenario.value("voted_key")?)?;
     let voters = scenario.list("voters")?.iter().map(integer).collect::<Result<Vec<i32>, _>>()?;
-    let made = match scenario.string("factory")? {
+    let created = match scenario.string("factory")? {
         "with_voted_candidate" => {
             ElectionState::with_voted_candidate(epoch, voted_key.ok_or("no vote")?, voters)
         }
@@ -139,20 +139,20 @@ fn factory(scenario: &Fields<'_>) -> Result<Outcome, String> {
         factory => return Err(format!("unknown factory {factory}")),
     };
     let (result, error) = (scenario.value("result")?, scenario.value("error")?);
-    match made {
+    match created {
         Ok(state) => {
-            same("error", &&Value::Null, &error)?;
+            check_eq("error", &&Value::Null, &error)?;
             let fields = Fields::of(result)?;
             let voters = fields.list("voters")?.iter().map(integer).collect::<Result<Vec<_>, _>>();
-            same("epoch", &fields.integer("epoch")?, &state.epoch())?;
+            check_eq("epoch", &fields.integer("epoch")?, &state.epoch())?;
             let leader_id = optional_integer(fields.value("leader_id")?)?;
-            same("leader_id", &leader_id, &state.leader_id())?;
-            same("voted_key", &optional_key(fields.value("voted_key")?)?, &state.voted_key())?;
-            same("voters", &voters?.as_slice(), &state.voters())?;
+            check_eq("leader_id", &leader_id, &state.leader_id())?;
+            check_eq("voted_key", &optional_key(fields.value("voted_key")?)?, &state.voted_key())?;
+            check_eq("voters", &voters?.as_slice(), &state.voters())?;
         }
-        Err(_) => same("error", &Some("ILLEGAL_ARGUMENT"), &error.as_str())?,
+        Err(_) => check_eq("error", &Some("ILLEGAL_ARGUMENT"), &error.as_str())?,
     }
-    Ok(Outcome::AsKafka)
+    Ok(Outcome::MatchesKafka)
 }
 
 /// Replays operations on Kafka's `FileQuorumStateStore`. The crate only encodes the contents and
@@ -167,9 +167,9 @@ fn sequence(scenario: &Fields<'_>) -> Result<Outcome, String> {
         match step.string("op")? {
             "read" => {
                 match files.get(FILE).map(|string| ElectionState::from_file(string.as_bytes())) {
-                    None => same("result", &&Value::Null, &result)?,
-                    Some(Ok(state)) => same("result", &election_state(result)?, &state)?,
-                    Some(Err(_)) => same("is an error", &false, &error.is_null())?,
+                    None => check_eq("result", &&Value::Null, &result)?,
+                    Some(Ok(state)) => check_eq("result", &election_state(result)?, &state)?,
+                    Some(Err(_)) => check_eq("is an error", &false, &error.is_null())?,
                 }
             }
             "write" => {
@@ -184,14 +184,14 @@ fn sequence(scenario: &Fields<'_>) -> Result<Outcome, String> {
             op => return Err(format!("unknown op {op}")),
         }
         let expected: Option<Vec<_>> = step.list("files")?.iter().map(Value::as_str).collect();
-        same("files", &expected.ok_or("not names")?, &files.keys().copied().collect())?;
+        check_eq("files", &expected.ok_or("not names")?, &files.keys().copied().collect())?;
         match (step.value("file")?.as_str(), files.get(FILE)) {
             (Some(expected), Some(actual)) if expected != actual => {
-                same("file", &file_as_json(expected)?, &file_as_json(actual)?)?;
+                check_eq("file", &file_as_json(expected)?, &file_as_json(actual)?)?;
             }
-            (expected, actual) => same("file", &expected, &actual.map(String::as_str))?,
+            (expected, actual) => check_eq("file", &expected, &actual.map(String::as_str))?,
         }
-        step.all_read()?;
+        step.check_all_read()?;
     }
-    Ok(Outcome::AsKafka)
+    Ok(Outcome::MatchesKafka)
 }

@@ -1,11 +1,11 @@
 //! `kraft_records`: bytes of control records, control batches and snapshot files.
 
-use crate::fields::{Fields, same};
+use crate::fields::{Fields, check_eq};
 use crate::kraft_voter_set::{record_bytes, record_value};
 use crate::pins;
 use crate::producer_state::bytes_of;
 use crate::quorum::{uuid, uuid_string, voters};
-use crate::runner::{Outcome, Subject};
+use crate::runner::{Outcome, VectorSuite};
 use kafka_coordination::Timestamp;
 use kafka_coordination::kraft::log::{
     ControlBatch, ControlMessage, ControlRecordType, KRaftVersionRecord, LeaderChangeMessage,
@@ -16,7 +16,8 @@ use kafka_coordination::kraft::log::{
 use kafka_coordination::kraft::voters::{KRaftVersion, ReplicaKey};
 use serde_json::{Value, json};
 
-pub(crate) const SUBJECT: Subject = Subject { folder: "kraft_records", documentation: &[], replay };
+pub(crate) const SUITE: VectorSuite =
+    VectorSuite { folder: "kraft_records", excluded_files: &[], replay };
 
 fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     match scenario.string("kind")? {
@@ -25,11 +26,11 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
         "key_encode" => {
             let control_type = control_type(scenario.string("type")?);
             let actual = control_type.map(|it| it.key().to_vec());
-            same("key", &expected_bytes(scenario)?, &actual)?;
+            check_eq("key", &expected_bytes(scenario)?, &actual)?;
         }
         "key_parse" => {
             let bytes = bytes_of(scenario.string("bytes")?)?;
-            same_result(
+            check_result(
                 scenario,
                 ControlRecordType::id_of_key(&bytes).map(|id| {
                     let known = ControlRecordType::from_id(id);
@@ -40,7 +41,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
         "control_record" => {
             let (key, value) =
                 (bytes_of(scenario.string("key")?)?, bytes_of(scenario.string("value")?)?);
-            same_result(
+            check_result(
                 scenario,
                 ControlMessage::decode(&key, &value).map(|it| message_value(&it)),
             )?;
@@ -53,7 +54,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
             let read = read.map_err(|error| error.to_string()).and_then(|it| {
                 if Some(it.control_type()) == expected { Ok(it) } else { Err("type".into()) }
             });
-            same_result(scenario, read.map(|it| message_value(&it)["fields"].take()))?;
+            check_result(scenario, read.map(|it| message_value(&it)["fields"].take()))?;
         }
         "batch_encode" => {
             let mut bytes = Vec::new();
@@ -68,10 +69,10 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
                 let value = value.ok_or("a value that cannot be written")?;
                 let control_type = control_type(name).ok_or("no type")?;
                 batch.push_value(control_type, &value).map_err(|error| error.to_string())?;
-                record.all_read()?;
+                record.check_all_read()?;
             }
             batch.finish().map_err(|error| error.to_string())?;
-            same("bytes", &expected_bytes(scenario)?, &Some(bytes))?;
+            check_eq("bytes", &expected_bytes(scenario)?, &Some(bytes))?;
         }
         "batch_decode" => {
             let bytes = bytes_of(scenario.string("bytes")?)?;
@@ -92,13 +93,13 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
                     });
                     let expected = scenario.value("result")?;
                     if !expected.is_null() {
-                        same("result", expected, &result)?;
+                        check_eq("result", expected, &result)?;
                     }
                     batches(scenario, snapshot)?;
                 }
                 Err(error) => {
-                    same("result", &Value::Null, scenario.value("result")?)?;
-                    same("batches", &0, &scenario.list("batches")?.len())?;
+                    check_eq("result", &Value::Null, scenario.value("result")?)?;
+                    check_eq("batches", &0, &scenario.list("batches")?.len())?;
                     if scenario.value("error")?.is_null() {
                         return Err(error.to_string());
                     }
@@ -107,7 +108,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
         }
         kind => return Err(format!("unknown kind {kind}")),
     }
-    Ok(Outcome::AsKafka)
+    Ok(Outcome::MatchesKafka)
 }
 
 /// Returns the expected bytes, or `None` if an error is expected.
@@ -120,10 +121,13 @@ fn expected_bytes(scenario: &Fields<'_>) -> Result<Option<Vec<u8>>, String> {
 }
 
 /// Compares a result with the expected one. Any error matches an expected error.
-fn same_result<E: ToString>(scenario: &Fields<'_>, actual: Result<Value, E>) -> Result<(), String> {
+fn check_result<E: ToString>(
+    scenario: &Fields<'_>,
+    actual: Result<Value, E>,
+) -> Result<(), String> {
     let (result, error) = (scenario.value("result")?, scenario.value("error")?);
     match actual {
-        Ok(value) if error.is_null() => same("result", result, &value),
+        Ok(value) if error.is_null() => check_eq("result", result, &value),
         Err(_) if !error.is_null() => Ok(()),
         Ok(value) => Err(format!("{value} instead of {error}")),
         Err(actual) => Err(format!("{} instead of {result}", actual.to_string())),
@@ -139,11 +143,11 @@ fn encode(scenario: &Fields<'_>) -> Result<(), String> {
     if ports.any(|port| u16::try_from(port).is_err()) {
         // The crate's type cannot hold an invalid port, so there is nothing to encode.
         fields.find("version");
-        same("error", &true, &scenario.value("error")?.is_string())?;
+        check_eq("error", &true, &scenario.value("error")?.is_string())?;
         scenario.find("bytes");
         return Ok(());
     }
-    same("bytes", &expected_bytes(scenario)?, &value_bytes(message, version, &fields)?)
+    check_eq("bytes", &expected_bytes(scenario)?, &value_bytes(message, version, &fields)?)
 }
 
 fn decode(scenario: &Fields<'_>) -> Result<Outcome, String> {
@@ -156,32 +160,32 @@ fn decode(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let decoded = decode_value(message, version, rest);
     if decoded == Err(RecordError::NotUtf8 { field: "host" }) {
         // The vectors allow rejecting a host name that is not UTF-8.
-        pins::deviate("host is not UTF-8");
-        return Ok(Outcome::AsKafka);
+        pins::report_deviation("host is not UTF-8");
+        return Ok(Outcome::MatchesKafka);
     }
     let Ok(value) = decoded else {
-        same("error", &true, &error.is_string())?;
-        return Ok(Outcome::AsKafka);
+        check_eq("error", &true, &error.is_string())?;
+        return Ok(Outcome::MatchesKafka);
     };
-    same("error", &Value::Null, error)?;
-    same("fields", fields, &value)?;
-    same("unread bytes", unread, &json!(rest.len()))?;
+    check_eq("error", &Value::Null, error)?;
+    check_eq("fields", fields, &value)?;
+    check_eq("unread bytes", unread, &json!(rest.len()))?;
     let read = bytes.len() - rest.len();
     let actual = value_bytes(message, version, &Fields::of(&value)?)?.ok_or("cannot be written")?;
-    same("re-encoding is longer than the input", &false, &(actual.len() > read))?;
+    check_eq("re-encoding is longer than the input", &false, &(actual.len() > read))?;
     let remaining = &mut actual.as_slice();
-    same("round trip", &Ok(value), &decode_value(message, version, remaining))?;
-    same("unread bytes after the round trip", &0, &remaining.len())?;
+    check_eq("round trip", &Ok(value), &decode_value(message, version, remaining))?;
+    check_eq("unread bytes after the round trip", &0, &remaining.len())?;
     if let Some(reencoded) = reencoded.as_str() {
         let reencoded = bytes_of(reencoded)?;
         // Kafka's re-encoding is minimal, except that it keeps unknown tagged fields, which the
         // crate drops. So a shorter encoding of the same value means that the input has such
         // fields.
         if actual.len() >= reencoded.len() || actual.len() == read {
-            same("reencoded", &reencoded, &actual)?;
+            check_eq("reencoded", &reencoded, &actual)?;
         }
     }
-    Ok(Outcome::AsKafka)
+    Ok(Outcome::MatchesKafka)
 }
 
 /// Encodes a message. Returns `None` if it cannot be encoded.
@@ -202,7 +206,7 @@ fn value_bytes(
                     let voter = Fields::of(value)?;
                     let bits = uuid(voter.value("voter_directory_id")?)?;
                     let key = ReplicaKey::from_wire(voter.integer("voter_id")?, bits);
-                    voter.all_read()?;
+                    voter.check_all_read()?;
                     Ok::<_, String>(key)
                 };
                 fields.list(field)?.iter().map(key).collect::<Result<Vec<_>, _>>()
@@ -211,7 +215,7 @@ fn value_bytes(
             let leader_id = fields.integer("leader_id")?;
             let message = LeaderChangeMessage { version, leader_id, voters, granting_voters };
             if message.encode(api_version, &mut bytes).is_err() {
-                same("bytes", &0, &bytes.len())?;
+                check_eq("bytes", &0, &bytes.len())?;
                 return Ok(None);
             }
         }
@@ -227,7 +231,7 @@ fn value_bytes(
         "SnapshotFooterRecord" => SnapshotFooterRecord { version }.encode(&mut bytes),
         other => return Err(format!("unknown message {other}")),
     }
-    fields.all_read()?;
+    fields.check_all_read()?;
     Ok(Some(bytes))
 }
 
@@ -293,8 +297,8 @@ fn batches<'a, E: ToString>(
             Err(error) => failed = Some(error.to_string()),
         }
     }
-    same("batches", &expected, &read.as_slice())?;
-    same("error", &error.is_string(), &failed.is_some())
+    check_eq("batches", &expected, &read.as_slice())?;
+    check_eq("error", &error.is_string(), &failed.is_some())
         .map_err(|difference| format!("{difference}: {error} {failed:?}"))
 }
 
@@ -331,41 +335,41 @@ fn snapshot_encode(scenario: &Fields<'_>) -> Result<(), String> {
     let mut bytes = Vec::new();
     let time = Timestamp::from_millis(now);
     let Ok(mut offset) = encode_snapshot_header(&header, epoch, time, &mut bytes) else {
-        return same("bytes", &expected, &None);
+        return check_eq("bytes", &expected, &None);
     };
     if !strings.is_empty() {
         bytes.extend(data_batch(offset, epoch, now, &strings));
         offset += i64::try_from(strings.len()).expect("a small number");
     }
     encode_snapshot_footer(offset, epoch, time, &mut bytes).map_err(|error| error.to_string())?;
-    same("bytes", &expected, &Some(bytes))
+    check_eq("bytes", &expected, &Some(bytes))
 }
 
 /// Encodes a batch of records without keys, like the data batches between a snapshot's header and
 /// footer.
 fn data_batch(base_offset: i64, epoch: i32, now: i64, strings: &[&str]) -> Vec<u8> {
-    let small = |number: usize| u8::try_from(number).expect("a small number");
-    let zigzag = |number: usize| small(number * 2);
-    let mut checked = vec![0, 0];
+    let to_u8 = |number: usize| u8::try_from(number).expect("a small number");
+    let zigzag = |number: usize| to_u8(number * 2);
+    let mut crc_covered = vec![0, 0];
     let count = i32::try_from(strings.len()).expect("a small number");
-    checked.extend((count - 1).to_be_bytes());
-    checked.extend(now.to_be_bytes());
-    checked.extend(now.to_be_bytes());
-    checked.extend([0xff; 14]);
-    checked.extend(count.to_be_bytes());
+    crc_covered.extend((count - 1).to_be_bytes());
+    crc_covered.extend(now.to_be_bytes());
+    crc_covered.extend(now.to_be_bytes());
+    crc_covered.extend([0xff; 14]);
+    crc_covered.extend(count.to_be_bytes());
     for (delta, string) in strings.iter().enumerate() {
         let mut record = vec![0, 0, zigzag(delta), 1, zigzag(string.len())];
         record.extend(string.as_bytes());
         record.push(0);
-        checked.push(zigzag(record.len()));
-        checked.extend(record);
+        crc_covered.push(zigzag(record.len()));
+        crc_covered.extend(record);
     }
     let mut bytes = base_offset.to_be_bytes().to_vec();
-    bytes.extend(i32::try_from(checked.len() + 9).expect("a small number").to_be_bytes());
+    bytes.extend(i32::try_from(crc_covered.len() + 9).expect("a small number").to_be_bytes());
     bytes.extend(epoch.to_be_bytes());
     bytes.push(2);
-    bytes.extend(crc32c::crc32c(&checked).to_be_bytes());
-    bytes.extend(checked);
+    bytes.extend(crc32c::crc32c(&crc_covered).to_be_bytes());
+    bytes.extend(crc_covered);
     bytes
 }
 

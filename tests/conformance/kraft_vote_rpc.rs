@@ -3,12 +3,12 @@
 mod host;
 mod messages;
 
-use crate::fields::{Fields, integer, same};
+use crate::fields::{Fields, check_eq, integer};
 use crate::kraft_quorum::{normalised, state_value};
 use crate::kraft_quorum_state::election_state;
 use crate::pins;
 use crate::quorum::{endpoints, key_value, optional_directory, voters};
-use crate::runner::{Outcome, Subject};
+use crate::runner::{Outcome, VectorSuite};
 use crate::value::optional_integer;
 use host::Host;
 use kafka_coordination::kraft::log::{ControlLog, ControlRecord, LogIndex, OffsetAndEpoch};
@@ -21,34 +21,35 @@ use std::collections::VecDeque;
 use std::num::NonZeroU32;
 
 /// Vectors of the replica.
-pub(crate) const SUBJECT: Subject =
-    Subject { folder: "kraft_vote_rpc", documentation: &[], replay };
+pub(crate) const SUITE: VectorSuite =
+    VectorSuite { folder: "kraft_vote_rpc", excluded_files: &[], replay };
 
 fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let initial = scenario.object("initial")?;
     let mut random = recorded_random(&initial, None)?;
     let mut host = start(scenario, &mut random)?;
-    let end = scenario.find("deviation_from_step").map(integer::<usize>).transpose()?;
-    let mut last = ExpectedState::default();
+    let diverges_at = scenario.find("deviation_from_step").map(integer::<usize>).transpose()?;
+    let mut expected_state = ExpectedState::default();
     host.execute_effects(&mut random);
-    last.compare(&initial, None, &mut host, &random)
+    expected_state
+        .compare(&initial, None, &mut host, &random)
         .map_err(|error| format!("initial: {error}"))?;
-    initial.all_read()?;
+    initial.check_all_read()?;
     let steps = scenario.list("ops")?;
     for (number, step) in steps.iter().enumerate() {
-        if end == Some(number) {
-            pins::diverge("deviation_from_step");
+        if diverges_at == Some(number) {
+            pins::report_divergence("deviation_from_step");
         }
         let mut run = || {
             let step = Fields::of(step)?;
-            run_step(&step, &mut host, &mut last)?;
-            step.all_read()
+            run_step(&step, &mut host, &mut expected_state)?;
+            step.check_all_read()
         };
         run()
             .or_else(pins::step_error)
             .map_err(|error| format!("step {number} ({}): {error}", step["op"]))?;
     }
-    Ok(Outcome::AsKafka)
+    Ok(Outcome::MatchesKafka)
 }
 
 fn start(scenario: &Fields<'_>, random: &mut RecordedRandom) -> Result<Host, String> {
@@ -80,7 +81,7 @@ fn start(scenario: &Fields<'_>, random: &mut RecordedRandom) -> Result<Host, Str
         let (host, port) = (server.string("host")?, server.integer("port")?);
         replica.bootstrap.push(Node { id, host: host.into(), port });
     }
-    config.all_read()?;
+    config.check_all_read()?;
 
     let mut log = LogIndex::new();
     let mut control = ControlLog::new(voters(scenario.list("static_voters")?)?);
@@ -114,34 +115,47 @@ pub(crate) struct RecordedRandom(VecDeque<(u32, u32)>);
 impl Random for RecordedRandom {
     fn below(&mut self, bound: NonZeroU32) -> u32 {
         if pins::has_diverged() {
-            return self.0.pop_front().map_or(0, |(_, draw)| draw % bound);
+            return self.0.pop_front().map_or(0, |(_, value)| value % bound);
         }
-        let (expected, draw) = self.0.pop_front().expect("a draw that Kafka does not make");
-        assert_eq!(bound.get(), expected, "the bound of a draw");
-        draw
+        let (expected, value) =
+            self.0.pop_front().expect("Kafka also generated a random value here");
+        assert_eq!(bound.get(), expected, "the bound of a random value");
+        value
     }
 }
 
 fn recorded_random<'a>(
     step: &Fields<'a>,
-    fixed: Option<&Fields<'a>>,
+    expect_fixed: Option<&Fields<'a>>,
 ) -> Result<RecordedRandom, String> {
-    let draws = expected("random", step, fixed).and_then(Value::as_array).into_iter().flatten();
-    let draws = draws.map(|draw| Ok((integer(&draw["bound"])?, integer(&draw["value"])?)));
-    Ok(RecordedRandom(draws.collect::<Result<_, String>>()?))
+    let values =
+        expected("random", step, expect_fixed).and_then(Value::as_array).into_iter().flatten();
+    let values = values.map(|value| Ok((integer(&value["bound"])?, integer(&value["value"])?)));
+    Ok(RecordedRandom(values.collect::<Result<_, String>>()?))
 }
 
 /// Returns a field of the expected output, from `expect_fixed` if that has the field.
-fn expected<'a>(member: &str, step: &Fields<'a>, fixed: Option<&Fields<'a>>) -> Option<&'a Value> {
-    let recorded = step.find(member);
-    fixed.and_then(|fixed| fixed.find(member)).or(recorded).filter(|value| !value.is_null())
+fn expected<'a>(
+    field: &str,
+    step: &Fields<'a>,
+    expect_fixed: Option<&Fields<'a>>,
+) -> Option<&'a Value> {
+    let recorded = step.find(field);
+    expect_fixed
+        .and_then(|expect_fixed| expect_fixed.find(field))
+        .or(recorded)
+        .filter(|value| !value.is_null())
 }
 
-fn run_step(step: &Fields<'_>, host: &mut Host, last: &mut ExpectedState) -> Result<(), String> {
-    let deviates = pins::deviate_as_labelled(step);
-    let fixed = step.find("expect_fixed").map(Fields::of).transpose()?;
-    let fixed = fixed.as_ref();
-    let mut random = recorded_random(step, fixed)?;
+fn run_step(
+    step: &Fields<'_>,
+    host: &mut Host,
+    expected_state: &mut ExpectedState,
+) -> Result<(), String> {
+    let deviates = pins::report_labelled_deviations(step);
+    let expect_fixed = step.find("expect_fixed").map(Fields::of).transpose()?;
+    let expect_fixed = expect_fixed.as_ref();
+    let mut random = recorded_random(step, expect_fixed)?;
 
     if step.string("op")? == "advance_time" {
         host.advance(step.integer("ms")?);
@@ -160,31 +174,31 @@ fn run_step(step: &Fields<'_>, host: &mut Host, last: &mut ExpectedState) -> Res
     }
     host.execute_effects(&mut random);
 
-    if pins::has_diverged() || deviates && fixed.is_none() {
-        for member in ["sent", "responses", "leader_changes", "writes", "persisted", "state"] {
-            step.find(member);
+    if pins::has_diverged() || deviates && expect_fixed.is_none() {
+        for field in ["sent", "responses", "leader_changes", "writes", "persisted", "state"] {
+            step.find(field);
         }
-        for member in ["log", "fatal", "poll_timeout_ms", "latest_wake_ms", "result", "error"] {
-            step.find(member);
+        for field in ["log", "fatal", "poll_timeout_ms", "latest_wake_ms", "result", "error"] {
+            step.find(field);
         }
-        last.reset();
+        expected_state.reset();
         let (outputs, replica) = (host.take_outputs(), &host.replica);
         let state = state_value(replica.inspect(), replica.latest_voters(), host.now());
         let log = (replica.log().end_offset(), replica.log().high_watermark());
         let actual =
             json!([outputs.responses, outputs.sent, outputs.leader_changes, deadline, state, log]);
-        pins::output(step.string("op")?, actual);
+        pins::record_output(step.string("op")?, actual);
         return Ok(());
     }
     if let Some(appended) = appended {
         let result = optional_integer(step.value("result")?)?;
-        same("result", &result, &appended.ok())?;
-        same("is an error", &appended.is_err(), &!step.value("error")?.is_null())?;
+        check_eq("result", &result, &appended.ok())?;
+        check_eq("is an error", &appended.is_err(), &!step.value("error")?.is_null())?;
     }
-    check_deadline(step, fixed, deadline)?;
-    last.compare(step, fixed, host, &random)?;
-    if let Some(fixed) = fixed {
-        fixed.all_read()?;
+    check_deadline(step, expect_fixed, deadline)?;
+    expected_state.compare(step, expect_fixed, host, &random)?;
+    if let Some(expect_fixed) = expect_fixed {
+        expect_fixed.check_all_read()?;
     }
     Ok(())
 }
@@ -193,19 +207,23 @@ fn run_step(step: &Fields<'_>, host: &mut Host, last: &mut ExpectedState) -> Res
 /// have run, against the latest wake-up that the vector allows.
 fn check_deadline<'a>(
     step: &Fields<'a>,
-    fixed: Option<&Fields<'a>>,
+    expect_fixed: Option<&Fields<'a>>,
     deadline: Option<i64>,
 ) -> Result<(), String> {
     let latest = step.find("latest_wake_ms");
-    let poll = expected("poll_timeout_ms", step, fixed);
+    let poll = expected("poll_timeout_ms", step, expect_fixed);
     let latest = match latest {
         Some(Value::Null) => i64::MAX,
         Some(latest) => integer(latest)?,
         None => integer(poll.ok_or("no poll_timeout_ms")?)?,
     };
     let actual = deadline.unwrap_or(i64::MAX);
-    let is_right = if latest == 0 { actual == 0 } else { 0 < actual && actual <= latest };
-    if is_right { Ok(()) } else { Err(format!("deadline in {actual} ms, at the latest {latest}")) }
+    let is_in_time = if latest == 0 { actual == 0 } else { 0 < actual && actual <= latest };
+    if is_in_time {
+        Ok(())
+    } else {
+        Err(format!("deadline in {actual} ms, at the latest {latest}"))
+    }
 }
 
 /// The last expected quorum state and log state. A step lists them only when they change.
@@ -223,29 +241,32 @@ impl ExpectedState {
     fn compare<'a>(
         &mut self,
         step: &Fields<'a>,
-        fixed: Option<&Fields<'a>>,
+        expect_fixed: Option<&Fields<'a>>,
         host: &mut Host,
         random: &RecordedRandom,
     ) -> Result<(), String> {
-        let of = |member: &str| expected(member, step, fixed);
-        of("fatal").map_or(Ok(()), |fatal| Err(format!("Kafka stops here: {fatal}")))?;
+        let expected_field = |field: &str| expected(field, step, expect_fixed);
+        expected_field("fatal")
+            .map_or(Ok(()), |fatal| Err(format!("Kafka stops here: {fatal}")))?;
         if let Some(fatal) = host.replica.fatal() {
             return Err(format!("the replica has stopped: {fatal}"));
         }
-        let list = |member: &str| of(member).and_then(Value::as_array).cloned().unwrap_or_default();
+        let list = |field: &str| {
+            expected_field(field).and_then(Value::as_array).cloned().unwrap_or_default()
+        };
         let outputs = host.take_outputs();
         let sent: Vec<_> = list("sent").iter().map(messages::normalised_message).collect();
-        same("sent", &sent, &outputs.sent)?;
+        check_eq("sent", &sent, &outputs.sent)?;
         let mut responses: Vec<_> =
             list("responses").iter().map(messages::normalised_message).collect();
         responses.sort_by_key(|response| response["to_request"].as_i64());
-        same("responses", &responses, &outputs.responses)?;
-        same("leader_changes", &list("leader_changes"), &outputs.leader_changes)?;
-        same("draws left", &0, &random.0.len())?;
+        check_eq("responses", &responses, &outputs.responses)?;
+        check_eq("leader_changes", &list("leader_changes"), &outputs.leader_changes)?;
+        check_eq("unused random values", &0, &random.0.len())?;
         // Kafka persists every state. The replica persists only the last of consecutive states.
-        let writes = of("writes").map_or(Ok(0), integer::<usize>)?;
-        same("writes", &writes.min(1), &outputs.persisted.len().min(1))?;
-        same("writes no more often", &true, &(outputs.persisted.len() <= writes))?;
+        let writes = expected_field("writes").map_or(Ok(0), integer::<usize>)?;
+        check_eq("writes", &writes.min(1), &outputs.persisted.len().min(1))?;
+        check_eq("writes no more often", &true, &(outputs.persisted.len() <= writes))?;
         let persisted = outputs.persisted.last().map(|persist| {
             let election = &persist.election;
             json!({
@@ -255,14 +276,14 @@ impl ExpectedState {
                 "data_version": persist.version.quorum_state_version(),
             })
         });
-        same("persisted", &of("persisted"), &persisted.as_ref())?;
-        if let Some(state) = of("state") {
+        check_eq("persisted", &expected_field("persisted"), &persisted.as_ref())?;
+        if let Some(state) = expected_field("state") {
             self.state = Some(normalised(state));
         }
         let replica = &host.replica;
         let actual = state_value(replica.inspect(), replica.latest_voters(), host.now());
-        same("state", self.state.get_or_insert_with(|| actual.clone()), &actual)?;
-        if let Some(log) = of("log") {
+        check_eq("state", self.state.get_or_insert_with(|| actual.clone()), &actual)?;
+        if let Some(log) = expected_field("log") {
             self.log = Some(log.clone());
         }
         let actual = json!({
@@ -270,7 +291,7 @@ impl ExpectedState {
             "last_fetched_epoch": replica.log().last_fetched_epoch(),
             "high_watermark": replica.log().high_watermark(),
         });
-        same("log", self.log.get_or_insert_with(|| actual.clone()), &actual)?;
-        same("end of the host's log", &replica.log().end_offset(), &host.end_offset())
+        check_eq("log", self.log.get_or_insert_with(|| actual.clone()), &actual)?;
+        check_eq("end of the host's log", &replica.log().end_offset(), &host.end_offset())
     }
 }

@@ -1,15 +1,15 @@
-//! `kraft_voter_history`: voter sets and plain values by log offset, Kafka's `VoterSetHistory` and
-//! `LogHistory`.
+//! `kraft_voter_history`: voter sets and arbitrary values by log offset, Kafka's `VoterSetHistory`
+//! and `LogHistory`.
 
 use crate::fields::Fields;
 use crate::quorum::{StepResult, each_operation, voters};
-use crate::runner::{Outcome, Subject};
+use crate::runner::{Outcome, VectorSuite};
 use kafka_coordination::kraft::log::{LogHistory, VoterHistory};
 use kafka_coordination::kraft::voters::VoterSet;
 use serde_json::{Value, json};
 
-pub(crate) const SUBJECT: Subject =
-    Subject { folder: "kraft_voter_history", documentation: &[], replay };
+pub(crate) const SUITE: VectorSuite =
+    VectorSuite { folder: "kraft_voter_history", excluded_files: &[], replay };
 
 fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     match scenario.string("kind")? {
@@ -17,20 +17,20 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
         "log_history" => log_history(scenario)?,
         kind => return Err(format!("unknown kind {kind}")),
     }
-    Ok(Outcome::AsKafka)
+    Ok(Outcome::MatchesKafka)
 }
 
 fn voter_sets(scenario: &Fields<'_>) -> Result<(), String> {
     let list = |value: &Value| voters(value.as_array().ok_or("not a list")?);
-    let sets = scenario.list("voter_sets")?.iter().map(list);
-    let sets: Vec<VoterSet> = sets.collect::<Result<_, _>>()?;
-    let index = |voters: &VoterSet| json!(sets.iter().position(|set| set == voters));
-    let static_voters = sets[scenario.integer::<usize>("static_voter_set")?].clone();
+    let voter_sets = scenario.list("voter_sets")?.iter().map(list);
+    let voter_sets: Vec<VoterSet> = voter_sets.collect::<Result<_, _>>()?;
+    let index = |voters: &VoterSet| json!(voter_sets.iter().position(|set| set == voters));
+    let static_voters = voter_sets[scenario.integer::<usize>("static_voter_set")?].clone();
     let mut history = VoterHistory::new(static_voters);
     each_operation(scenario, |op, step| {
         Ok(Ok(match op {
             "add_at" => {
-                let voters = sets[step.integer::<usize>("value")?].clone();
+                let voters = voter_sets[step.integer::<usize>("value")?].clone();
                 return Ok(add_result(history.add_at(step.integer("offset")?, voters).is_ok()));
             }
             "value_at_or_before" => {

@@ -1,11 +1,11 @@
 //! `kraft_voter_set`: voter sets, replica keys and endpoints.
 
-use crate::fields::{Fields, same};
+use crate::fields::{Fields, check_eq};
 use crate::quorum::{
     StepResult, each_operation, endpoint, endpoints, endpoints_value, key, key_value, node,
     optional_voters, uuid, uuid_string, voters, voters_value,
 };
-use crate::runner::{Outcome, Subject};
+use crate::runner::{Outcome, VectorSuite};
 use kafka_coordination::kraft::format::DynamicVoters;
 use kafka_coordination::kraft::log::{
     InvalidVoter, RecordEndpoint, RecordVoter, VotersRecord, encode_voters,
@@ -16,8 +16,8 @@ use kafka_coordination::kraft::voters::{
 };
 use serde_json::{Value, json};
 
-pub(crate) const SUBJECT: Subject =
-    Subject { folder: "kraft_voter_set", documentation: &[], replay };
+pub(crate) const SUITE: VectorSuite =
+    VectorSuite { folder: "kraft_voter_set", excluded_files: &[], replay };
 
 const ILLEGAL_ARGUMENT: &str = "ILLEGAL_ARGUMENT";
 const CONFIG_EXCEPTION: &str = "CONFIG_EXCEPTION";
@@ -37,8 +37,8 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
         }
         stateless_operation(op, step)
     })?;
-    same("final voters", &voters(scenario.list("final_voters")?)?, &current)?;
-    Ok(Outcome::AsKafka)
+    check_eq("final voters", &voters(scenario.list("final_voters")?)?, &current)?;
+    Ok(Outcome::MatchesKafka)
 }
 
 /// The result of a voter set change: the new set, `Ok(None)` if it is rejected, or the name of an
@@ -70,7 +70,7 @@ fn change(op: &str, step: &Fields<'_>, current: &VoterSet) -> Result<ChangeResul
                 let fields = Fields::of(value)?;
                 let (id, host, port) =
                     (fields.integer("id")?, fields.string("host")?, fields.integer("port")?);
-                fields.all_read()?;
+                fields.check_all_read()?;
                 Ok::<_, String>((id, host, port))
             };
             let addresses = step.list("voters")?.iter().map(address);
@@ -123,7 +123,7 @@ fn query(op: &str, step: &Fields<'_>, current: &VoterSet) -> Result<Option<StepR
             // Encoded with the version that Kafka writes, then with the requested one.
             let mut bytes = Vec::new();
             current.encode(&mut bytes).map_err(|error| error.to_string())?;
-            same("version", &[0, 0].as_slice(), &&bytes[..2])?;
+            check_eq("version", &[0, 0].as_slice(), &&bytes[..2])?;
             bytes[..2].copy_from_slice(&step.integer::<i16>("version")?.to_be_bytes());
             let record = VotersRecord::decode(&mut bytes.as_slice());
             record_value(&record.map_err(|error| error.to_string())?)
@@ -175,7 +175,7 @@ fn stateless_operation(op: &str, step: &Fields<'_>) -> Result<StepResult, String
                 let fields = Fields::of(value)?;
                 let (id, host, port) =
                     (fields.integer("node_id")?, fields.string("host")?, fields.integer("port")?);
-                fields.all_read()?;
+                fields.check_all_read()?;
                 Ok::<_, String>((id, host, port))
             };
             let nodes = step.list("node_endpoints")?.iter().map(node);
@@ -232,13 +232,13 @@ pub(crate) fn record_bytes(record: &Fields<'_>) -> Result<Vec<u8>, String> {
             min_supported_version: fields.integer("min_supported_version")?,
             max_supported_version: fields.integer("max_supported_version")?,
         };
-        fields.all_read()?;
+        fields.check_all_read()?;
         Ok::<_, String>(voter)
     };
     let voters = record.list("voters")?.iter().map(voter);
     let voters: Vec<_> = voters.collect::<Result<_, _>>()?;
     let version = record.integer("version")?;
-    record.all_read()?;
+    record.check_all_read()?;
     let mut bytes = Vec::new();
     encode_voters(version, voters.into_iter(), &mut bytes).map_err(|error| error.to_string())?;
     Ok(bytes)

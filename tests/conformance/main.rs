@@ -12,7 +12,7 @@
 //! triggers, and `expect_fixed` or `better` is the expected output once they are fixed. The host is
 //! the broker that embeds the crate, a role that the replay code plays here.
 //!
-//! To replay a new folder, write a module of the same name with a `SUBJECT` and add it to
+//! To replay a new folder, write a module of the same name with a `SUITE` and add it to
 //! [`one_test_per_folder`].
 
 #![allow(
@@ -104,7 +104,7 @@ macro_rules! one_test_per_folder {
             $(#[$condition])*
             #[test]
             fn $folder() {
-                runner::replay_folder(&$folder::SUBJECT);
+                runner::replay_folder(&$folder::SUITE);
             }
         )*
 

@@ -1,9 +1,9 @@
 //! Images loaded from the metadata log, their snapshots, and the responses built from them.
 
-use crate::fields::{Fields, each_step_with_optional_expect, same};
+use crate::fields::{Fields, check_eq, each_step_with_optional_expect};
 use crate::metadata_log::{batch, control_batch, snapshot};
 use crate::metadata_records::ToJson as _;
-use crate::runner::{Outcome, Subject};
+use crate::runner::{Outcome, VectorSuite};
 use crate::transaction_records::{bytes_of, hex};
 use bytes::{Bytes, BytesMut};
 use kafka_coordination::kraft::log::ControlRecord;
@@ -18,16 +18,17 @@ use kafka_protocol::protocol::{Decodable, Encodable};
 use serde_json::{Map, Value, json};
 use std::fmt::{Debug, Display};
 
-pub(crate) const SUBJECT: Subject =
-    Subject { folder: "metadata_image", documentation: &[], replay };
+pub(crate) const SUITE: VectorSuite =
+    VectorSuite { folder: "metadata_image", excluded_files: &[], replay };
 
-fn message(error: impl Display) -> String {
+fn error_string(error: impl Display) -> String {
     error.to_string()
 }
 
 fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
-    same("kind", &"scenario", &scenario.string("kind")?)?;
+    check_eq("kind", &"scenario", &scenario.string("kind")?)?;
     let broker = scenario.integer("broker_id")?;
+    // `known_window` names a Kafka defect that the vector triggers.
     let mut is_deviated = scenario.find("known_window").is_some();
     let (mut loader, mut expected, mut position) = (MetadataLoader::new(), Map::new(), (-1, -1));
     each_step_with_optional_expect(scenario, |op, step, _| {
@@ -42,32 +43,33 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
             _ => return Err(format!("unknown op {op}")),
         };
         is_deviated |= step.find("kafka").is_some();
-        let faults: Value = faults.map_err(message)?.iter().map(|fault| fault.offset).collect();
-        same("faults", step.find("faults").unwrap_or(&json!([])), &faults)?;
+        let faults: Value =
+            faults.map_err(error_string)?.iter().map(|fault| fault.offset).collect();
+        check_eq("faults", step.find("faults").unwrap_or(&json!([])), &faults)?;
         let mut local = json!({});
         if let Some(update) = loader.publish() {
             position = (update.offset(), update.epoch());
             let changes = update.local(broker);
             local = without_defaults(json!({
-                "deleted": names(changes.deleted.iter()),
-                "leads": names(changes.leaders.iter()),
-                "elected": names(changes.elected()),
-                "follows": names(changes.followers.iter()),
+                "deleted": partition_names(changes.deleted.iter()),
+                "leads": partition_names(changes.leaders.iter()),
+                "elected": partition_names(changes.elected()),
+                "follows": partition_names(changes.followers.iter()),
             }));
         }
-        same("position", &(step.integer("offset")?, step.integer("offset_epoch")?), &position)?;
-        same("local", &step.find("local").cloned().unwrap_or_else(|| json!({})), &local)?;
+        check_eq("position", &(step.integer("offset")?, step.integer("offset_epoch")?), &position)?;
+        check_eq("local", &step.find("local").cloned().unwrap_or_else(|| json!({})), &local)?;
         expected.extend(step.find("image").and_then(Value::as_object).cloned().unwrap_or_default());
         expected.retain(|_, value| !value.is_null());
-        let actual = content(loader.image());
+        let actual = image_entries(loader.image());
         let mut keys = expected.keys().chain(actual.keys());
-        keys.try_for_each(|key| same(key, &expected.get(key), &actual.get(key)))
+        keys.try_for_each(|key| check_eq(key, &expected.get(key), &actual.get(key)))
     })?;
-    Ok(if is_deviated { Outcome::Deviated } else { Outcome::AsKafka })
+    Ok(if is_deviated { Outcome::Deviated } else { Outcome::MatchesKafka })
 }
 
-fn values(of: &Fields<'_>) -> Result<Vec<Vec<u8>>, String> {
-    of.list("records")?.iter().map(|value| bytes_of(value.as_str().ok_or("not hex")?)).collect()
+fn values(fields: &Fields<'_>) -> Result<Vec<Vec<u8>>, String> {
+    fields.list("records")?.iter().map(|value| bytes_of(value.as_str().ok_or("not hex")?)).collect()
 }
 
 fn batches(step: &Fields<'_>) -> Result<Vec<u8>, String> {
@@ -85,7 +87,7 @@ fn batches(step: &Fields<'_>) -> Result<Vec<u8>, String> {
     Ok(bytes)
 }
 
-fn names<'a>(replicas: impl Iterator<Item = &'a LocalReplica<'a>>) -> Vec<String> {
+fn partition_names<'a>(replicas: impl Iterator<Item = &'a LocalReplica<'a>>) -> Vec<String> {
     let mut names: Vec<_> = replicas.map(|it| format!("{}-{}", it.topic, it.partition)).collect();
     names.sort();
     names
@@ -98,7 +100,7 @@ pub(crate) fn without_defaults(mut object: Value) -> Value {
     object
 }
 
-pub(crate) fn ids(directories: &[LogDirectoryId]) -> Value {
+pub(crate) fn directory_ids(directories: &[LogDirectoryId]) -> Value {
     directories.iter().map(LogDirectoryId::to_string).collect()
 }
 
@@ -113,7 +115,7 @@ fn features(features: &[SupportedFeature]) -> Value {
     features.iter().map(|it| (&*it.name, json!([it.levels.start(), it.levels.end()]))).collect()
 }
 
-fn content(image: &ClusterImage) -> Map<String, Value> {
+fn image_entries(image: &ClusterImage) -> Map<String, Value> {
     let mut all = Map::new();
     all.extend(image.features().map(|(name, level)| (format!("feature/{name}"), json!(level))));
     for (id, it) in image.broker_registrations() {
@@ -123,9 +125,9 @@ fn content(image: &ClusterImage) -> Map<String, Value> {
             "rack": it.rack(), "fenced": it.is_fenced(),
             "shutting_down": it.is_in_controlled_shutdown(), "migrating": it.is_migrating_zk_broker(),
         }));
-        broker["directories"] = ids(it.directories());
+        broker["directories"] = directory_ids(it.directories());
         if let Some(cordoned) = it.cordoned_directories() {
-            broker["cordoned"] = ids(cordoned);
+            broker["cordoned"] = directory_ids(cordoned);
         }
         all.insert(format!("broker/{id}"), broker);
     }
@@ -147,7 +149,7 @@ fn content(image: &ClusterImage) -> Map<String, Value> {
                 "partition_epoch": it.partition_epoch(), "removing": it.removing_replicas(),
                 "adding": it.adding_replicas(), "elr": it.elr(), "last_known_elr": it.last_known_elr(),
                 "recovering": it.is_recovering(),
-                "directories": has_directories.then(|| ids(it.directories())),
+                "directories": has_directories.then(|| directory_ids(it.directories())),
             }));
             all.insert(format!("partition/{}/{index}", topic.name()), partition);
         }
@@ -165,28 +167,29 @@ fn content(image: &ClusterImage) -> Map<String, Value> {
 }
 
 fn write_snapshot(image: &ClusterImage, step: &Fields<'_>) -> Result<(), String> {
-    let actual = image.snapshot_records().collect::<Result<Vec<_>, _>>().map_err(message)?;
+    let actual = image.snapshot_records().collect::<Result<Vec<_>, _>>().map_err(error_string)?;
     let expected = values(step)?;
-    // Within a section the order is that of Kafka's hash tables.
+    // Records of one type are in the order of Kafka's hash tables, so compare only the first record
+    // and the sequence of record types.
     let sections = |values: &[Vec<u8>]| {
         let types =
             values.iter().map(|value| MetadataRecord::decode(value).map(|it| it.0.record_type()));
         let names = types.map(|it| it.map(|it| it.name().replace("Partition", "Topic")));
         (values.first().cloned(), names.collect::<Vec<_>>())
     };
-    same("order", &sections(&expected), &sections(&actual))?;
+    check_eq("order", &sections(&expected), &sections(&actual))?;
     let [expected, actual] = [expected, actual].map(|values| {
         let mut values: Vec<_> = values.iter().map(|value| hex(value)).collect();
         values.sort();
         values
     });
-    same("records", &expected, &actual)
+    check_eq("records", &expected, &actual)
 }
 
 fn query(image: &ClusterImage, step: &Fields<'_>) -> Result<(), String> {
     let view = ClusterView::new(image, step.string("listener")?, "q1Sh-9_ISia_zwGINzRvyQ");
     let version = step.integer("version")?;
-    let creates = match step.string("api")? {
+    let topics_to_create = match step.string("api")? {
         "Metadata" => compare(step, |it| view.metadata(it, version), |_| ()),
         "DescribeTopicPartitions" => {
             compare(step, |it| (view.describe_topic_partitions(it), Vec::new()), |_| ())
@@ -209,8 +212,8 @@ fn query(image: &ClusterImage, step: &Fields<'_>) -> Result<(), String> {
         ),
         api => Err(format!("unknown api {api}")),
     };
-    let creates: Value = creates?.iter().map(TopicName::as_str).collect();
-    same("creates", step.find("creates").unwrap_or(&json!([])), &creates)
+    let topics_to_create: Value = topics_to_create?.iter().map(TopicName::as_str).collect();
+    check_eq("creates", step.find("creates").unwrap_or(&json!([])), &topics_to_create)
 }
 
 /// Compares the encoded response with Kafka's, ignoring error messages. Returns the topics to
@@ -222,15 +225,15 @@ fn compare<Q: Decodable, R: Decodable + Encodable + PartialEq + Debug>(
 ) -> Result<Vec<TopicName>, String> {
     let version = step.integer("version")?;
     let bytes = |key| bytes_of(step.string(key)?).map(Bytes::from);
-    let (response, creates) =
-        respond(&Q::decode(&mut bytes("request")?, version).map_err(message)?);
+    let (response, topics_to_create) =
+        respond(&Q::decode(&mut bytes("request")?, version).map_err(error_string)?);
     let mut encoded = BytesMut::new();
-    response.encode(&mut encoded, version).map_err(message)?;
+    response.encode(&mut encoded, version).map_err(error_string)?;
     let [expected, actual] = [bytes("response")?, encoded.freeze()].map(|mut bytes| {
-        let mut response = R::decode(&mut bytes, version).map_err(message)?;
+        let mut response = R::decode(&mut bytes, version).map_err(error_string)?;
         clear_messages(&mut response);
         Ok::<R, String>(response)
     });
-    same("response", &expected?, &actual?)?;
-    Ok(creates)
+    check_eq("response", &expected?, &actual?)?;
+    Ok(topics_to_create)
 }

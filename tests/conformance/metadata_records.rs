@@ -1,7 +1,7 @@
 //! The records of the metadata log, decoded and encoded.
 
-use crate::fields::{Fields, same};
-use crate::runner::{Outcome, Subject};
+use crate::fields::{Fields, check_eq};
+use crate::runner::{Outcome, VectorSuite};
 use crate::transaction_records::{bytes_of, hex};
 use kafka_coordination::metadata::record::{
     EndpointEntry, EntityEntry, FeatureEntry, List, MetadataRecord, MetadataRecordError, Secret,
@@ -11,32 +11,33 @@ use kafka_coordination::{LogDirectoryId, TopicId};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-pub(crate) const SUBJECT: Subject =
-    Subject { folder: "metadata_records", documentation: &[], replay };
+pub(crate) const SUITE: VectorSuite =
+    VectorSuite { folder: "metadata_records", excluded_files: &[], replay };
 
 fn replay(vector: &Fields<'_>) -> Result<Outcome, String> {
     let bytes = bytes_of(vector.string("bytes")?)?;
     let decoded = MetadataRecord::decode(&bytes);
     if vector.string("kind")? == "refused" {
-        same("error", &Some(vector.string("error")?), &decoded.err().map(error_name))?;
-        return Ok(Outcome::AsKafka);
+        check_eq("error", &Some(vector.string("error")?), &decoded.err().map(error_name))?;
+        return Ok(Outcome::MatchesKafka);
     }
     let (id, version) = (vector.integer::<u8>("type")?, vector.integer("version")?);
-    let (expected, rewritten) = (vector.value("fields")?, vector.find("rewritten"));
+    let (expected, reencoded) = (vector.value("fields")?, vector.find("rewritten"));
     let has_unknown_tags = vector.find("has_unknown_tags").is_some();
-    if let Some(window) = vector.find("known_window") {
-        same("error", &window.as_str(), &decoded.err().map(error_name))?;
+    // `known_window` names a Kafka defect that the vector triggers.
+    if let Some(defect) = vector.find("known_window") {
+        check_eq("error", &defect.as_str(), &decoded.err().map(error_name))?;
         return Ok(Outcome::Deviated);
     }
     let (record, decoded_version) = decoded.map_err(|error| error.to_string())?;
-    same("frame", &(id, version), &(record.record_type() as u8, decoded_version))?;
-    same("fields", expected, &fields(&record))?;
+    check_eq("frame", &(id, version), &(record.record_type() as u8, decoded_version))?;
+    check_eq("fields", expected, &fields(&record))?;
     let written = record.to_bytes(version).map_err(|error| error.to_string())?;
     if !has_unknown_tags {
-        let expected = rewritten.and_then(Value::as_str).unwrap_or(vector.string("bytes")?);
-        same("bytes", &expected, &hex(&written).as_str())?;
+        let expected = reencoded.and_then(Value::as_str).unwrap_or(vector.string("bytes")?);
+        check_eq("bytes", &expected, &hex(&written).as_str())?;
     }
-    Ok(Outcome::AsKafka)
+    Ok(Outcome::MatchesKafka)
 }
 
 fn error_name(error: MetadataRecordError) -> &'static str {

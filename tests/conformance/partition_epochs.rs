@@ -1,14 +1,14 @@
 //! Leader epochs, the checkpoint files, and the messages of replication.
 
-use crate::fields::{Fields, each_step_with_optional_expect, same};
-use crate::partition_leader::{epochs_value, flag, string};
-use crate::runner::{Outcome, Subject};
+use crate::fields::{Fields, check_eq, each_step_with_optional_expect};
+use crate::partition_leader::{epochs_value, error_string, flag};
+use crate::runner::{Outcome, VectorSuite};
 use kafka_coordination::LeaderEpochs;
 use kafka_coordination::partition::checkpoint;
 use serde_json::{Value, json};
 
-pub(crate) const SUBJECT: Subject =
-    Subject { folder: "partition_epochs", documentation: &[], replay };
+pub(crate) const SUITE: VectorSuite =
+    VectorSuite { folder: "partition_epochs", excluded_files: &[], replay };
 
 fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     match scenario.string("kind")? {
@@ -17,9 +17,9 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
         #[cfg(feature = "wire")]
         kind => crate::partition_messages::replay(kind, scenario)?,
         #[cfg(not(feature = "wire"))]
-        _ => return Ok(Outcome::LeftOut),
+        _ => return Ok(Outcome::FeatureDisabled),
     }
-    Ok(Outcome::AsKafka)
+    Ok(Outcome::MatchesKafka)
 }
 
 fn cache(scenario: &Fields<'_>) -> Result<(), String> {
@@ -30,7 +30,7 @@ fn cache(scenario: &Fields<'_>) -> Result<(), String> {
         match op {
             "assign" => {
                 let result = epochs.assign(step.integer("epoch")?, step.integer("offset")?);
-                same("refused", &flag(step, "refused"), &result.is_err())?;
+                check_eq("refused", &flag(step, "refused"), &result.is_err())?;
                 has_changed = result.ok();
             }
             "truncate_end" => has_changed = Some(epochs.truncate_from_end(step.integer("offset")?)),
@@ -41,20 +41,20 @@ fn cache(scenario: &Fields<'_>) -> Result<(), String> {
             "end_for" => {
                 let end = epochs.end_offset_for(step.integer("epoch")?, step.integer("log_end")?);
                 let end = end.map_or((-1, -1), |end| (end.epoch, end.offset));
-                same("result", step.value("result")?, &json!(end))?;
+                check_eq("result", step.value("result")?, &json!(end))?;
             }
             "epoch_at" => {
                 let epoch = epochs.epoch_for_offset(step.integer("offset")?);
-                same("result", &step.integer("result")?, &epoch.unwrap_or(-1))?;
+                check_eq("result", &step.integer("result")?, &epoch.unwrap_or(-1))?;
             }
             _ => return Err(format!("unknown op {op}")),
         }
         let after = epochs_value(&epochs);
-        same("entries", step.find("entries").unwrap_or(&before), &after)?;
-        has_changed.map_or(Ok(()), |reported| same("changed", &(before != after), &reported))
+        check_eq("entries", step.find("entries").unwrap_or(&before), &after)?;
+        has_changed.map_or(Ok(()), |reported| check_eq("changed", &(before != after), &reported))
     })?;
     let encoded = json!(checkpoint::encode_leader_epochs(&epochs));
-    scenario.find("file").map_or(Ok(()), |file| same("file", file, &encoded))
+    scenario.find("file").map_or(Ok(()), |file| check_eq("file", file, &encoded))
 }
 
 fn file(kind: &str, scenario: &Fields<'_>) -> Result<(), String> {
@@ -73,10 +73,10 @@ fn file(kind: &str, scenario: &Fields<'_>) -> Result<(), String> {
         _ => return Err(format!("unknown kind {kind}")),
     };
     if flag(scenario, "refused") {
-        return same("decoded", &None, &decoded.ok());
+        return check_eq("decoded", &None, &decoded.ok());
     }
-    let (value, encoded) = decoded.map_err(string)?;
-    same("value", scenario.value("value")?, &value)?;
+    let (value, encoded) = decoded.map_err(error_string)?;
+    check_eq("value", scenario.value("value")?, &value)?;
     let lines = |string: &str| {
         let mut lines: Vec<_> = string.split_inclusive('\n').map(str::to_owned).collect();
         if let ("offset_file", [_, _, entries @ ..]) = (kind, &mut lines[..]) {
@@ -84,5 +84,9 @@ fn file(kind: &str, scenario: &Fields<'_>) -> Result<(), String> {
         }
         lines
     };
-    if flag(scenario, "written") { same("text", &lines(content), &lines(&encoded)) } else { Ok(()) }
+    if flag(scenario, "written") {
+        check_eq("text", &lines(content), &lines(&encoded))
+    } else {
+        Ok(())
+    }
 }

@@ -1,9 +1,9 @@
 //! The follower of a partition: the operations that the follower's vectors have in addition to
 //! those in `partition_leader`.
 
-use crate::fields::{Fields, integer, same};
-use crate::partition_leader::{Replay, flag, optional, optional_list, pair, replay, string};
-use crate::runner::Subject;
+use crate::fields::{Fields, check_eq, integer};
+use crate::partition_leader::{Replay, error_string, flag, optional, optional_list, pair, replay};
+use crate::runner::VectorSuite;
 use crate::value::{columns, error_code};
 use kafka_coordination::partition::{
     FetchPosition, FetchedBatch, FetchedPartition, ListOffsetsTarget, PendingFetch,
@@ -13,8 +13,8 @@ use kafka_coordination::{ErrorCode, OffsetAndEpoch};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-pub(crate) const SUBJECT: Subject =
-    Subject { folder: "partition_follower", documentation: &[], replay };
+pub(crate) const SUITE: VectorSuite =
+    VectorSuite { folder: "partition_follower", excluded_files: &[], replay };
 
 #[derive(Default)]
 pub(crate) struct InFlight {
@@ -25,7 +25,11 @@ pub(crate) struct InFlight {
 }
 
 impl Replay<'_> {
-    pub(crate) fn follow(&mut self, op: &str, step: &Fields<'_>) -> Result<Option<Value>, String> {
+    pub(crate) fn run_follower_operation(
+        &mut self,
+        op: &str,
+        step: &Fields<'_>,
+    ) -> Result<Option<Value>, String> {
         let leader = step.integer("leader")?;
         if op == "fetch_request" {
             return self.fetch_request(leader).map(Some);
@@ -39,7 +43,7 @@ impl Replay<'_> {
         for entry in optional_list(step, "partitions")? {
             let entry = Fields::of(entry)?;
             requested.extend(self.fetched(&fetch, &entry)?);
-            entry.all_read()?;
+            entry.check_all_read()?;
         }
         self.manager.finish_fetch(fetch, ErrorCode::None, self.now);
         Ok((!requested.is_empty()).then(|| json!({"asked": requested})))
@@ -55,7 +59,7 @@ impl Replay<'_> {
             session.remove(&id.partition).ok_or("removed, but not in the session")?;
         }
         session.extend(partitions.changed().map(position));
-        same("the incremental session", &partitions.all().map(position).collect(), &*session)?;
+        check_eq("the incremental session", &partitions.all().map(position).collect(), &*session)?;
         Ok(session.values().cloned().collect())
     }
 
@@ -91,7 +95,7 @@ impl Replay<'_> {
             self.manager.handle_fetch_response(fetch, key, &response, batches, self.now);
         loop {
             if let Some(update) = update {
-                self.manager.log_updated(update).map_err(string)?;
+                self.manager.log_updated(update).map_err(error_string)?;
             }
             self.execute_effects(None)?;
             let Some(request) = self.in_flight.list_offsets.take() else { return Ok(requested) };

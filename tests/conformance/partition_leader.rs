@@ -1,9 +1,9 @@
 //! The leader of a partition. The same code replays the follower's vectors.
 
-use crate::fields::{Fields, each_step_with_optional_expect, integer, same};
+use crate::fields::{Fields, check_eq, each_step_with_optional_expect, integer};
 use crate::partition_follower::InFlight;
 use crate::pins;
-use crate::runner::{Outcome, Subject};
+use crate::runner::{Outcome, VectorSuite};
 use crate::value::{columns, error_code};
 use kafka_coordination::partition::{
     AcceptedIsr, Acks, BrokerState, Changes, ConsumerFetch, Effect, FetchData, FetchRead,
@@ -16,8 +16,8 @@ use kafka_coordination::{
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 
-pub(crate) const SUBJECT: Subject =
-    Subject { folder: "partition_leader", documentation: &[], replay };
+pub(crate) const SUITE: VectorSuite =
+    VectorSuite { folder: "partition_leader", excluded_files: &[], replay };
 
 const RACKS: [Option<&str>; 5] = [Some("a"), Some("b"), Some("b"), Some("c"), None];
 
@@ -30,27 +30,27 @@ pub(crate) struct Replay<'a> {
     /// broker starts with an empty log.
     opened: Vec<i32>,
     min_isr: u32,
-    alter_request: Option<RequestId>,
+    alter_partition_in_flight: Option<RequestId>,
     /// The state of each partition after the previous step.
     states: BTreeMap<i32, Value>,
     /// The outputs of the current step.
     responses: Vec<Value>,
-    alter: Option<Value>,
+    sent_alter_partition: Option<Value>,
     changes: BTreeMap<PartitionKey, Vec<Changes>>,
 }
 
 pub(crate) fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let mut replay = Replay::new(scenario)?;
-    let repairs = optional_list(scenario, "repairs")?;
-    repairs.iter().filter_map(Value::as_str).for_each(pins::deviate);
-    let mut outcome = Outcome::AsKafka;
+    let fixed_defects = optional_list(scenario, "repairs")?;
+    fixed_defects.iter().filter_map(Value::as_str).for_each(pins::report_deviation);
+    let mut outcome = Outcome::MatchesKafka;
     each_step_with_optional_expect(scenario, |op, step, expect| {
         let kafka = expect.entries().map(|(key, value)| (key.to_owned(), value.clone()));
         let mut expected = Value::Object(kafka.collect());
         if let Some(fixed) = step.find("expect_fixed") {
             (expected, outcome) = (fixed.clone(), Outcome::Deviated);
         }
-        same("outputs", &expected.to_string(), &replay.step(op, step)?.to_string())
+        check_eq("outputs", &expected.to_string(), &replay.step(op, step)?.to_string())
     })?;
     Ok(outcome)
 }
@@ -64,7 +64,7 @@ impl<'a> Replay<'a> {
         config.replica_selector = ReplicaSelector::RackAware;
         let now = Monotonic::from_millis(0);
         let mut manager =
-            ReplicaManager::new(config, fields.integer("broker")?, now).map_err(string)?;
+            ReplicaManager::new(config, fields.integer("broker")?, now).map_err(error_string)?;
         manager.set_broker_epoch(fields.integer("broker_epoch")?);
         for (id, rack) in (1..).zip(RACKS) {
             let epoch = i64::from(id) * 100;
@@ -72,18 +72,18 @@ impl<'a> Replay<'a> {
             manager.update_broker(id, Some(state), now);
         }
         let min_isr = fields.integer("min_isr")?;
-        fields.all_read()?;
+        fields.check_all_read()?;
         Ok(Self {
             manager,
             now,
             in_flight: InFlight::default(),
-            logs: scenario.find("logs").map_or_else(|| Ok(Fields::none()), Fields::of)?,
+            logs: scenario.find("logs").map_or_else(|| Ok(Fields::empty()), Fields::of)?,
             opened: Vec::new(),
             min_isr,
-            alter_request: None,
+            alter_partition_in_flight: None,
             states: BTreeMap::new(),
             responses: Vec::new(),
-            alter: None,
+            sent_alter_partition: None,
             changes: BTreeMap::new(),
         })
     }
@@ -94,7 +94,9 @@ impl<'a> Replay<'a> {
             "follower_fetch" | "consumer_fetch" | "list_offsets" | "epoch_end" => {
                 Some(self.read(op, step)?.unwrap_or_else(|it| json!({"error": it.code().name()})))
             }
-            "fetch_request" | "fetch_response" | "fetch_failed" => self.follow(op, step)?,
+            "fetch_request" | "fetch_response" | "fetch_failed" => {
+                self.run_follower_operation(op, step)?
+            }
             "append" | "duplicate" => self.write(op, step).map(|()| None)?,
             _ => self.event(op, step).map(|()| None)?,
         };
@@ -105,7 +107,7 @@ impl<'a> Replay<'a> {
         let outputs = [
             ("result", result),
             ("answers", (!responses.is_empty()).then(|| responses.into())),
-            ("alter", self.alter.take()),
+            ("alter", self.sent_alter_partition.take()),
             ("state", (!patch.is_empty()).then(|| patch.into())),
         ];
         Ok(outputs.into_iter().filter_map(|(key, value)| Some((key, value?))).collect())
@@ -142,7 +144,9 @@ impl<'a> Replay<'a> {
             "min_isr" => {
                 self.min_isr = step.integer("value")?;
                 for key in keys {
-                    self.manager.set_min_insync_replicas(key, self.min_isr, now).map_err(string)?;
+                    self.manager
+                        .set_min_insync_replicas(key, self.min_isr, now)
+                        .map_err(error_string)?;
                 }
             }
             "controlled_shutdown" => self.manager.begin_controlled_shutdown(),
@@ -159,13 +163,14 @@ impl<'a> Replay<'a> {
                 let key = self.key(step)?;
                 self.manager
                     .advance_log_start_offset(key, step.integer("offset")?)
-                    .map_err(string)?;
+                    .map_err(error_string)?;
             }
+            // A follower's fetch request that lists no partition.
             "heard" => {
                 let (replica, epoch) = (step.integer("replica")?, step.integer("broker_epoch")?);
                 self.manager.record_fetch_request(replica, epoch, now);
             }
-            "alter_response" => self.alter_response(step)?,
+            "alter_response" => self.alter_partition_response(step)?,
             _ => return Err(format!("unknown op {op}")),
         }
         Ok(())
@@ -178,10 +183,10 @@ impl<'a> Replay<'a> {
             let stored = stored.filter(|_| !self.opened.contains(&id.partition));
             let log = stored.map_or_else(|| Ok(LogState::default()), stored_log)?;
             self.opened.push(id.partition);
-            self.manager.open(id, "topic".into(), log, self.min_isr).map_err(string)?;
+            self.manager.open(id, "topic".into(), log, self.min_isr).map_err(error_string)?;
         }
-        for without_effect in ["adding", "removing", "recovering"] {
-            step.find(without_effect);
+        for ignored_field in ["adding", "removing", "recovering"] {
+            step.find(ignored_field);
         }
         let registration = Registration {
             leader_id: Some(step.integer("leader")?).filter(|id| *id != -1),
@@ -191,7 +196,10 @@ impl<'a> Replay<'a> {
             isr: &integers(step, "isr")?,
         };
         let key = self.key(step)?;
-        self.manager.apply_registration(key, &registration, self.now).map(drop).map_err(string)
+        self.manager
+            .apply_registration(key, &registration, self.now)
+            .map(drop)
+            .map_err(error_string)
     }
 
     fn write(&mut self, op: &str, step: &Fields<'_>) -> Result<(), String> {
@@ -210,12 +218,12 @@ impl<'a> Replay<'a> {
                 return Ok(());
             }
             Ok(append) if op == "append" => {
-                same("base offset", &base_offset, &append.base_offset())?;
+                check_eq("base offset", &base_offset, &append.base_offset())?;
                 self.manager.appended(append, last_offset, self.now)
             }
             Ok(append) => self.manager.duplicate(append, base_offset, last_offset, self.now),
         }
-        .map_err(string)?;
+        .map_err(error_string)?;
         if acks == Ok(Acks::Leader) {
             self.record_response(
                 request,
@@ -248,6 +256,7 @@ impl<'a> Replay<'a> {
                     current_leader_epoch,
                     last_fetched_epoch: optional(step, "last_epoch")?,
                 };
+                // `again` marks the retry of a delayed fetch.
                 if flag(step, "again") {
                     self.manager.delayed_follower_fetch(key, &fetch).map(read_value)
                 } else {
@@ -289,8 +298,9 @@ impl<'a> Replay<'a> {
         })
     }
 
-    fn alter_response(&mut self, step: &Fields<'_>) -> Result<(), String> {
-        let request = self.alter_request.take().ok_or("no AlterPartition is in flight")?;
+    fn alter_partition_response(&mut self, step: &Fields<'_>) -> Result<(), String> {
+        let request =
+            self.alter_partition_in_flight.take().ok_or("no AlterPartition is in flight")?;
         let mut results = Vec::new();
         for entry in optional_list(step, "partitions")? {
             let entry = Fields::of(entry)?;
@@ -304,7 +314,7 @@ impl<'a> Replay<'a> {
                 })
             };
             results.push((partition_id(&entry)?, result));
-            entry.all_read()?;
+            entry.check_all_read()?;
         }
         if step.find("error").is_some() {
             self.manager.handle_alter_partition_error(request, self.now);
@@ -333,7 +343,11 @@ impl<'a> Replay<'a> {
                     );
                 }
                 Effect::AlterPartition(request) => {
-                    same("request in flight", &None, &self.alter_request.replace(request.id))?;
+                    check_eq(
+                        "request in flight",
+                        &None,
+                        &self.alter_partition_in_flight.replace(request.id),
+                    )?;
                     let partitions = request.partitions.iter().map(|it| {
                         let isr = it.isr.iter().map(|it| json!([it.broker_id, it.broker_epoch]));
                         json!({
@@ -343,12 +357,14 @@ impl<'a> Replay<'a> {
                             "isr": isr.collect::<Value>(),
                         })
                     });
-                    self.alter = Some(with_deadline(
+                    self.sent_alter_partition = Some(with_deadline(
                         json!({"partitions": partitions.collect::<Value>()}),
                         at,
                     ));
                 }
-                Effect::UpdateLog(update) => self.manager.log_updated(update).map_err(string)?,
+                Effect::UpdateLog(update) => {
+                    self.manager.log_updated(update).map_err(error_string)?;
+                }
                 Effect::ListOffsets(request) => self.in_flight.list_offsets = Some(request),
                 Effect::Fetch { .. } => {}
                 other => return Err(format!("unknown effect {other:?}")),
@@ -393,7 +409,7 @@ impl<'a> Replay<'a> {
                 }) || before.is_null()
                     || ["partition_epoch", "failed"].contains(&name.as_str())
             };
-            same("unreported change", &None, &fields.keys().find(|name| !is_reported(name)))?;
+            check_eq("unreported change", &None, &fields.keys().find(|name| !is_reported(name)))?;
             if !fields.is_empty() {
                 patch.insert(index.to_string(), fields.into());
             }
@@ -446,10 +462,10 @@ fn stored_log(value: &Value) -> Result<LogState, String> {
     let mut epochs = LeaderEpochs::new();
     for entry in optional_list(&log, "epochs")? {
         let (epoch, offset) = pair(entry)?;
-        epochs.assign(epoch as i32, offset).map_err(string)?;
+        epochs.assign(epoch as i32, offset).map_err(error_string)?;
     }
     let (start, end) = (log.integer("log_start")?, log.integer("log_end")?);
-    LogState::recovered(start, end, epochs, optional(&log, "checkpoint")?).map_err(string)
+    LogState::recovered(start, end, epochs, optional(&log, "checkpoint")?).map_err(error_string)
 }
 
 fn with_deadline(mut value: Value, at: Option<Monotonic>) -> Value {
@@ -488,6 +504,6 @@ fn integers(fields: &Fields<'_>, key: &str) -> Result<Vec<i32>, String> {
 }
 
 #[allow(clippy::needless_pass_by_value, reason = "the shape that `map_err` needs")]
-pub(crate) fn string(error: impl ToString) -> String {
+pub(crate) fn error_string(error: impl ToString) -> String {
     error.to_string()
 }

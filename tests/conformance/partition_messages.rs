@@ -1,8 +1,8 @@
 //! The `AlterPartition` and `OffsetForLeaderEpoch` vectors of `partition_epochs`. Each message is
 //! encoded if a broker sends it, and decoded if a broker receives it.
 
-use crate::fields::{Fields, same};
-use crate::partition_leader::string;
+use crate::fields::{Fields, check_eq};
+use crate::partition_leader::error_string;
 use bytes::{Bytes, BytesMut};
 use kafka_coordination::partition::{AcceptedIsr, AlterPartitionRequest, IsrMember, IsrProposal};
 use kafka_coordination::wire::partition::{
@@ -21,15 +21,15 @@ pub(crate) fn replay(kind: &str, scenario: &Fields<'_>) -> Result<(), String> {
     let (version, fields) = (scenario.integer::<i16>("version")?, scenario.value("fields")?);
     let hex = scenario.string("bytes")?;
     let body = (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16));
-    let body: Vec<u8> = body.collect::<Result<_, _>>().map_err(string)?;
+    let body: Vec<u8> = body.collect::<Result<_, _>>().map_err(error_string)?;
     match kind {
         "alter_partition_request" => {
             let request = alter_partition_request(&proposals(fields), version);
-            same("bytes", &body, &encode(&request, version)?)
+            check_eq("bytes", &body, &encode(&request, version)?)
         }
         "alter_partition_response" => {
             let message = Bytes::from([&[0; 5], &body[..]].concat());
-            let (_, response) = decode_response(message, 56, version).map_err(string)?;
+            let (_, response) = decode_response(message, 56, version).map_err(error_string)?;
             let ResponseKind::AlterPartition(response) = response else { panic!("{response:?}") };
             let results = partitions(fields).map(|(topic, it)| {
                 let accepted = || AcceptedIsr {
@@ -37,16 +37,20 @@ pub(crate) fn replay(kind: &str, scenario: &Fields<'_>) -> Result<(), String> {
                     partition_epoch: int(&it["partitionEpoch"]),
                     isr: list(&it["isr"]).map(int).collect(),
                 };
-                (partition_id(topic, it), check(it).map(|()| accepted()))
+                (partition_id(topic, it), error_as_result(it).map(|()| accepted()))
             });
-            let expected = check(fields).map(|()| results.collect::<Vec<_>>());
-            same("results", &expected, &alter_partition_results(&response).map(Iterator::collect))
+            let expected = error_as_result(fields).map(|()| results.collect::<Vec<_>>());
+            check_eq(
+                "results",
+                &expected,
+                &alter_partition_results(&response).map(Iterator::collect),
+            )
         }
         "offset_for_leader_epoch_request" => {
             let tagged_fields: &[u8] = if version >= 4 { &[0] } else { &[] };
             let header = [0, 23, 0, version as u8, 0, 0, 0, 0, 0, 0];
             let message = Bytes::from([&header, tagged_fields, &body].concat());
-            let (_, request) = decode_request(message).map_err(string)?;
+            let (_, request) = decode_request(message).map_err(error_string)?;
             let RequestKind::OffsetForLeaderEpoch(request) = request else { panic!("{request:?}") };
             let expected = partitions(fields).map(|(topic, it)| {
                 let current = Some(int(&it["currentLeaderEpoch"])).filter(|epoch| *epoch != -1);
@@ -62,17 +66,18 @@ pub(crate) fn replay(kind: &str, scenario: &Fields<'_>) -> Result<(), String> {
                 ));
                 Ok(None)
             });
-            same("queries", &expected.collect(), &queries)
+            check_eq("queries", &expected.collect(), &queries)
         }
         "offset_for_leader_epoch_response" => {
             let mut results = partitions(fields).map(|(_, it)| {
                 let end = OffsetAndEpoch::new(long(&it["endOffset"]), int(&it["leaderEpoch"]));
-                check(it).map(|()| Some(end).filter(|end| *end != OffsetAndEpoch::new(-1, -1)))
+                error_as_result(it)
+                    .map(|()| Some(end).filter(|end| *end != OffsetAndEpoch::new(-1, -1)))
             });
             let lookup = |_: EpochQuery<'_>| results.next().expect("a result for each partition");
             let response = offset_for_leader_epoch_response(&request_for(fields), lookup)
                 .with_throttle_time_ms(int(&fields["throttleTimeMs"]));
-            same("bytes", &body, &encode(&response, version)?)
+            check_eq("bytes", &body, &encode(&response, version)?)
         }
         _ => Err(format!("unknown kind {kind}")),
     }
@@ -114,7 +119,7 @@ fn request_for(response: &Value) -> OffsetForLeaderEpochRequest {
 
 fn encode(message: &impl Encodable, version: i16) -> Result<Vec<u8>, String> {
     let mut bytes = BytesMut::new();
-    message.encode(&mut bytes, version).map_err(string)?;
+    message.encode(&mut bytes, version).map_err(error_string)?;
     Ok(bytes.to_vec())
 }
 
@@ -128,7 +133,7 @@ fn partition_id(topic: &Value, partition: &Value) -> TopicIdPartition {
     TopicIdPartition::new(id, int(&partition["partitionIndex"]))
 }
 
-fn check(fields: &Value) -> Result<(), ErrorCode> {
+fn error_as_result(fields: &Value) -> Result<(), ErrorCode> {
     let error = ErrorCode::from_code(int(&fields["errorCode"]) as i16).expect("a known code");
     if error.is_none() { Ok(()) } else { Err(error) }
 }

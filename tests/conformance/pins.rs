@@ -41,51 +41,51 @@ thread_local! {
 }
 
 /// Reports that `rule` applies to the current scenario. The comparison with the vector continues.
-pub(crate) fn deviate(rule: &str) {
+pub(crate) fn report_deviation(rule: &str) {
     CURRENT.with_borrow_mut(|current| current.rules.insert(rule.to_owned()));
 }
 
 /// Reports the rules in the field `deviation` of a step. Returns whether it has that field.
-pub(crate) fn deviate_as_labelled(step: &Fields<'_>) -> bool {
+pub(crate) fn report_labelled_deviations(step: &Fields<'_>) -> bool {
     let labels = step.find("deviation").and_then(Value::as_str);
-    labels.inspect(|labels| labels.split(", ").for_each(deviate)).is_some()
+    labels.inspect(|labels| labels.split(", ").for_each(report_deviation)).is_some()
 }
 
 /// Reports that `rule` applies, and that the vector cannot be compared from here to its end.
-pub(crate) fn diverge(rule: &str) {
-    deviate(rule);
+pub(crate) fn report_divergence(rule: &str) {
+    report_deviation(rule);
     CURRENT.with_borrow_mut(|current| current.has_diverged = true);
 }
 
-/// Whether [`diverge`] was called in the current scenario.
+/// Whether [`report_divergence`] was called in the current scenario.
 pub(crate) fn has_diverged() -> bool {
     CURRENT.with_borrow(|current| current.has_diverged)
 }
 
 /// Pins an output of the crate that is not compared with the vector. It must be deterministic.
-pub(crate) fn output(what: &str, actual: impl Display) {
+pub(crate) fn record_output(what: &str, actual: impl Display) {
     let output = format!("{what}: {actual}").replace('\n', " ");
     CURRENT.with_borrow_mut(|current| current.outputs.push(output));
 }
 
-/// Compares like [`fields::same`] until the scenario diverges, and pins `actual` from then on.
-pub(crate) fn same<T: PartialEq + Debug>(
+/// Acts like [`fields::check_eq`] until the scenario diverges, and pins `actual` from then on.
+pub(crate) fn check_eq<T: PartialEq + Debug>(
     what: &str,
     expected: &T,
     actual: &T,
 ) -> Result<(), String> {
     if has_diverged() {
-        output(what, format_args!("{actual:?}"));
+        record_output(what, format_args!("{actual:?}"));
         return Ok(());
     }
-    fields::same(what, expected, actual)
+    fields::check_eq(what, expected, actual)
 }
 
 /// Returns the error of a step, or pins the error if the scenario has diverged. Kafka's next step
 /// may then be impossible, such as the response to a request that the crate did not send.
 pub(crate) fn step_error(error: String) -> Result<(), String> {
     if has_diverged() {
-        output("step not possible", error);
+        record_output("step not possible", error);
         return Ok(());
     }
     Err(error)
@@ -98,7 +98,7 @@ impl Recording {
     }
 
     /// Counts the scenario under `rule` if its replay has reported no rule.
-    pub(crate) fn default_rule(&mut self, rule: &str) {
+    pub(crate) fn set_default_rule(&mut self, rule: &str) {
         if self.rules.is_empty() {
             self.rules.insert(rule.to_owned());
         }
@@ -110,7 +110,7 @@ impl Recording {
 }
 
 /// The number of characters of a scenario's first output that the pin includes.
-const EXCERPT: usize = 120;
+const EXCERPT_CHARS: usize = 120;
 
 /// The recordings of one file of vectors.
 pub(crate) struct FilePin {
@@ -132,22 +132,22 @@ impl FilePin {
 
     /// Returns this file's section of the pin file.
     fn lines(&self) -> Vec<String> {
-        let mut touched = BTreeMap::<&str, Vec<String>>::new();
+        let mut lines_by_rule = BTreeMap::<&str, Vec<String>>::new();
         let mut outputs = Vec::new();
         for (line, name, recording) in &self.scenarios {
             for rule in &recording.rules {
-                touched.entry(rule).or_default().push(line.to_string());
+                lines_by_rule.entry(rule).or_default().push(line.to_string());
             }
             if let Some(first) = recording.outputs.first() {
                 let count = recording.outputs.len();
                 let checksum = crc32c::crc32c(recording.outputs.join("\n").as_bytes());
-                let first: String = first.chars().take(EXCERPT).collect();
+                let first: String = first.chars().take(EXCERPT_CHARS).collect();
                 let first = first.trim_end();
                 outputs
                     .push(format!("line {line} {name}: {count} outputs {checksum:08x}: {first}"));
             }
         }
-        let rules = touched.iter().map(|(rule, lines)| {
+        let rules = lines_by_rule.iter().map(|(rule, lines)| {
             format!("rule {rule}: {} scenarios, lines {}", lines.len(), lines.join(" "))
         });
         std::iter::once(self.heading.clone()).chain(rules).chain(outputs).collect()
@@ -162,7 +162,7 @@ impl FilePin {
     }
 }
 
-const MODE: &str = "CONFORMANCE_PINS";
+const MODE_ENV_VAR: &str = "CONFORMANCE_PINS";
 
 /// Compares the recordings of a folder with its pins, or rewrites the pins if that is requested.
 pub(crate) fn check(folder: &str, files: &[FilePin]) -> Result<(), String> {
@@ -170,14 +170,16 @@ pub(crate) fn check(folder: &str, files: &[FilePin]) -> Result<(), String> {
     let transcript = Path::new(env!("CARGO_TARGET_TMPDIR")).join("pins").join(&name);
     write(&transcript, files.iter().flat_map(FilePin::transcript));
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/conformance/pins").join(name);
-    let is_required = match std::env::var(MODE).ok().as_deref() {
+    let is_required = match std::env::var(MODE_ENV_VAR).ok().as_deref() {
         None => false,
         Some("require") => true,
         Some("write") => {
             write(&path, files.iter().flat_map(FilePin::lines));
             return Ok(());
         }
-        Some(mode) => return Err(format!("{MODE} must be `require` or `write`, not `{mode}`")),
+        Some(mode) => {
+            return Err(format!("{MODE_ENV_VAR} must be `require` or `write`, not `{mode}`"));
+        }
     };
     let differences =
         differences(&fs::read_to_string(&path).unwrap_or_default(), files, is_required);
@@ -185,7 +187,7 @@ pub(crate) fn check(folder: &str, files: &[FilePin]) -> Result<(), String> {
         return Ok(());
     }
     Err(format!(
-        "the crate differs from {}:\n{}\nAll outputs are in {}. If the change is intended, run again with {MODE}=write.",
+        "the crate differs from {}:\n{}\nAll outputs are in {}. If the change is intended, run again with {MODE_ENV_VAR}=write.",
         path.display(),
         differences.join("\n"),
         transcript.display()
@@ -206,8 +208,8 @@ fn differences(pins: &str, files: &[FilePin], is_required: bool) -> Vec<String> 
         let actual = file.lines();
         if pinned != actual {
             found.push(format!("  {}", file.heading));
-            let gone = pinned.iter().filter(|line| !actual.contains(line));
-            found.extend(gone.map(|line| format!("- {line}")));
+            let removed = pinned.iter().filter(|line| !actual.contains(line));
+            found.extend(removed.map(|line| format!("- {line}")));
             let new = actual.iter().filter(|line| !pinned.contains(line));
             found.extend(new.map(|line| format!("+ {line}")));
         }
@@ -228,10 +230,10 @@ fn a_pin_detects_a_lost_fix_or_a_changed_output_only_for_the_pinned_vector_file(
     let replay = |contents: &str, last_output: Option<i32>| {
         let mut file = FilePin::new(Path::new("cases.jsonl"), contents);
         if let Some(last_output) = last_output {
-            assert!(same("epoch", &1, &2).is_err());
-            diverge("repair");
-            assert_eq!(same("epoch", &1, &2), Ok(()));
-            assert_eq!(same("epoch", &1, &last_output), Ok(()));
+            assert!(check_eq("epoch", &1, &2).is_err());
+            report_divergence("repair");
+            assert_eq!(check_eq("epoch", &1, &2), Ok(()));
+            assert_eq!(check_eq("epoch", &1, &last_output), Ok(()));
             file.push(1, "scenario".to_owned(), Recording::take());
         }
         [file]

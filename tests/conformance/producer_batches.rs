@@ -1,6 +1,6 @@
 //! Producer batches and completed transactions, in the JSON format of the vectors.
 
-use crate::fields::{Fields, integer, same};
+use crate::fields::{Fields, check_eq, integer};
 use kafka_coordination::Timestamp;
 use kafka_coordination::producer::{
     CompletedTransaction, Content, EndMarker, MarkerKind, Position, ProducerBatch,
@@ -28,7 +28,7 @@ impl Batches {
         let batches = step.list("batches")?.iter().map(|value| {
             let fields = Fields::of(value)?;
             let batch = batch(&fields, segment_base_offset)?;
-            fields.all_read()?;
+            fields.check_all_read()?;
             Ok(batch)
         });
         batches.collect::<Result<_, String>>().map(Self)
@@ -49,7 +49,7 @@ fn batch(fields: &Fields<'_>, segment_base_offset: Option<i64>) -> Result<Produc
                 Some(marker) => Content::Marker(marker),
                 None => Content::EmptiedMarker { max_timestamp: timestamp(&control, "timestamp")? },
             };
-            control.all_read()?;
+            control.check_all_read()?;
             content
         }
         None => Content::Data {
@@ -87,9 +87,9 @@ fn timestamp(fields: &Fields<'_>, key: &str) -> Result<Timestamp, String> {
 
 /// Compares the transactions that an append completed, and the last stable offset of each, with
 /// `expect`. Returns whether one of these offsets differs from the one that Kafka stores.
-pub(crate) fn completed(
+pub(crate) fn check_completed_transactions(
     expect: &Fields<'_>,
-    ended: &[(CompletedTransaction, i64)],
+    actual: &[(CompletedTransaction, i64)],
     op: &str,
 ) -> Result<bool, String> {
     let expected: &[Value] = match expect.find("completed") {
@@ -97,9 +97,9 @@ pub(crate) fn completed(
         Some(Value::Array(list)) => list,
         Some(one) => std::slice::from_ref(one),
     };
-    same("number of ended transactions", &expected.len(), &ended.len())?;
+    check_eq("number of completed transactions", &expected.len(), &actual.len())?;
     let mut deviated = false;
-    for (expected, &(completed, last_stable_offset)) in expected.iter().zip(ended) {
+    for (expected, &(completed, last_stable_offset)) in expected.iter().zip(actual) {
         let expected = Fields::of(expected)?;
         let transaction = CompletedTransaction {
             producer_id: expected.integer("producer_id")?,
@@ -107,14 +107,14 @@ pub(crate) fn completed(
             last_offset: expected.integer("last_offset")?,
             is_aborted: expected.boolean("is_aborted")?,
         };
-        same("ended transaction", &transaction, &completed)?;
-        let of_kafka = expected.find("last_stable_offset");
-        let right = expected.find("last_stable_offset_one_by_one");
-        deviated |= right.is_some();
-        if let Some(right) = right.or(of_kafka).filter(|_| op != "replay") {
-            same("last stable offset", &integer(right)?, &last_stable_offset)?;
+        check_eq("completed transaction", &transaction, &completed)?;
+        let kafka_value = expected.find("last_stable_offset");
+        let corrected = expected.find("last_stable_offset_one_by_one");
+        deviated |= corrected.is_some();
+        if let Some(corrected) = corrected.or(kafka_value).filter(|_| op != "replay") {
+            check_eq("last stable offset", &integer(corrected)?, &last_stable_offset)?;
         }
-        expected.all_read()?;
+        expected.check_all_read()?;
     }
     Ok(deviated)
 }

@@ -1,8 +1,8 @@
 //! The producer state of a partition log: Kafka's `ProducerStateManager`.
 
-use crate::fields::{Fields, each_step_with_optional_expect, integer, same};
-use crate::producer_batches::{Batches, completed};
-use crate::runner::{Outcome, Subject};
+use crate::fields::{Fields, check_eq, each_step_with_optional_expect, integer};
+use crate::producer_batches::{Batches, check_completed_transactions};
+use crate::runner::{Outcome, VectorSuite};
 use crate::snapshot_file;
 use crate::value::error_code;
 use kafka_coordination::producer::{
@@ -16,13 +16,13 @@ use std::collections::BTreeMap;
 use std::num::NonZeroU64;
 
 /// Vectors of producer states and of sequence number arithmetic.
-pub(crate) const SUBJECT: Subject =
-    Subject { folder: "producer_state", documentation: &["upstream_quirks.jsonl"], replay };
+pub(crate) const SUITE: VectorSuite =
+    VectorSuite { folder: "producer_state", excluded_files: &["upstream_quirks.jsonl"], replay };
 
 fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     match scenario.string("kind")? {
         "scenario" if !cfg!(feature = "std") && has_files(scenario)? => {
-            return Ok(Outcome::LeftOut);
+            return Ok(Outcome::FeatureDisabled);
         }
         "scenario" => {
             let mut replay = Replay::new(scenario)?;
@@ -33,22 +33,22 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
         }
         "increment" => {
             let sequence = increment(scenario.integer("sequence")?, scenario.integer("by")?);
-            same("result", &scenario.integer("result")?, &sequence)?;
+            check_eq("result", &scenario.integer("result")?, &sequence)?;
         }
         "decrement" => {
             let sequence = decrement(scenario.integer("sequence")?, scenario.integer("by")?);
-            same("result", &scenario.integer("result")?, &sequence)?;
+            check_eq("result", &scenario.integer("result")?, &sequence)?;
         }
         "follows" => {
             let follows = follows(scenario.integer("last")?, scenario.integer("next")?);
-            same("result", &scenario.boolean("result")?, &follows)?;
+            check_eq("result", &scenario.boolean("result")?, &follows)?;
         }
         kind => return Err(format!("unknown kind {kind}")),
     }
-    Ok(Outcome::AsKafka)
+    Ok(Outcome::MatchesKafka)
 }
 
-/// Whether the scenario writes or damages snapshot files.
+/// Whether the scenario writes or corrupts snapshot files.
 fn has_files(scenario: &Fields<'_>) -> Result<bool, String> {
     let files = ["take_snapshot", "write_file"];
     let steps = scenario.list("steps")?;
@@ -70,13 +70,13 @@ struct Replay {
 impl Replay {
     fn new(scenario: &Fields<'_>) -> Result<Self, String> {
         let configs = scenario.object("config")?;
-        let config = configured(ProducerConfig::default(), &configs)?;
+        let config = apply_configs(ProducerConfig::default(), &configs)?;
         let timeout = configs.integer("max_transaction_timeout_ms")?;
         let config = config
             .with_transaction_timeout_max_ms(timeout)
             .map_err(|error| error.to_string())?
             .with_hash_seed(7);
-        configs.all_read()?;
+        configs.check_all_read()?;
         Ok(Self {
             states: ProducerStates::new(config.clone()),
             config,
@@ -88,7 +88,7 @@ impl Replay {
                 "map_end_offset": 0, "is_empty": true, "verification": {}, "snapshots": [],
                 "files": [],
             }),
-            outcome: Outcome::AsKafka,
+            outcome: Outcome::MatchesKafka,
         })
     }
 
@@ -102,36 +102,36 @@ impl Replay {
             "verification_guard" => {
                 let pending = self.states.verification(step.integer("producer_id")?);
                 let guard = pending.map(Verification::guard);
-                self.same_guard(expect.integer("guard")?, guard)?;
+                self.check_guard(expect.integer("guard")?, guard)?;
             }
             "verify_guard" => {
                 let guard = self.guard(step.integer("guard")?);
                 let pending = self.states.verification(step.integer("producer_id")?);
                 let accepts = guard.is_some() && pending.map(Verification::guard) == guard;
-                same("result", &expect.boolean("result")?, &accepts)?;
+                check_eq("result", &expect.boolean("result")?, &accepts)?;
             }
             "has_ongoing_transaction" => {
                 let producer_id = step.integer("producer_id")?;
                 let epoch = step.integer("producer_epoch")?;
                 let ongoing = self.states.has_ongoing_transaction(producer_id, epoch);
-                same("result", &expect.boolean("result")?, &ongoing)?;
+                check_eq("result", &expect.boolean("result")?, &ongoing)?;
             }
             "high_watermark" => self.states.on_high_watermark(step.integer("offset")?),
             "last_stable_offset" => {
                 let high_watermark = step.integer("high_watermark")?;
                 let log_start = step.integer("log_start_offset")?;
                 let offset = self.states.last_stable_offset(high_watermark, log_start);
-                same("offset", &expect.integer("offset")?, &offset)?;
+                check_eq("offset", &expect.integer("offset")?, &offset)?;
             }
             "expire" => {
                 self.states.expire(now(step)?);
             }
             "late_transaction" => {
                 let is_late = self.states.has_late_transaction(now(step)?);
-                same("result", &expect.boolean("result")?, &is_late)?;
+                check_eq("result", &expect.boolean("result")?, &is_late)?;
             }
             "set_config" => {
-                self.config = configured(self.config.clone(), step)?;
+                self.config = apply_configs(self.config.clone(), step)?;
                 self.states.reconfigure(self.config.clone());
             }
             _ => self.log_step(op, step, expect)?,
@@ -152,7 +152,7 @@ impl Replay {
             "truncate_fully_and_reload_snapshots" => {
                 let deleted = self.states.truncate_fully(0);
                 self.delete(deleted);
-                self.list();
+                self.list_snapshots();
             }
             "take_snapshot" => self.take_snapshot(expect)?,
             "delete_snapshots_before" => {
@@ -168,10 +168,10 @@ impl Replay {
                     self.files.insert(name.clone(), bytes);
                     name
                 });
-                same("file", &optional_string(expect, "file")?, &renamed.as_deref())?;
+                check_eq("file", &optional_string(expect, "file")?, &renamed.as_deref())?;
             }
             "remove_stray_snapshots" => {
-                self.list();
+                self.list_snapshots();
                 let bases = step.list("segment_base_offsets")?.iter().map(integer);
                 let bases: Vec<i64> = bases.collect::<Result<_, _>>()?;
                 let deleted = self.states.forget_stray_snapshots(bases);
@@ -181,7 +181,7 @@ impl Replay {
                 let offset = step.integer("offset")?;
                 let is_known = self.states.snapshots().contains(offset);
                 let name = is_known.then(|| snapshot_file_name(offset));
-                same("file", &optional_string(expect, "file")?, &name.as_deref())?;
+                check_eq("file", &optional_string(expect, "file")?, &name.as_deref())?;
             }
             "write_file" => {
                 self.files.insert(step.string("name")?.to_owned(), bytes_of(step.string("hex")?)?);
@@ -194,8 +194,8 @@ impl Replay {
                 let first = NonZeroU64::MIN.saturating_add(used);
                 let config = self.config.clone().with_first_guard(Guard::new(first));
                 self.states = ProducerStates::new(config);
-                self.list();
-                same("error", &expect.string("error")?, &"NONE")?;
+                self.list_snapshots();
+                check_eq("error", &expect.string("error")?, &"NONE")?;
             }
             _ => return Err(format!("unknown operation {op}")),
         }
@@ -222,24 +222,24 @@ impl Replay {
         let mut verdicts = Vec::new();
         let mut duplicate = None;
         let mut actual_error = ErrorCode::None;
-        let mut ends = false;
+        let mut is_stopped = false;
         for batch in &batches.0 {
-            if ends {
+            if is_stopped {
                 verdicts.push("SKIPPED");
                 continue;
             }
             match self.states.push(&mut append, batch) {
                 Ok(ProducerVerdict::New) => verdicts.push("NEW"),
                 Ok(ProducerVerdict::NoProducer) => verdicts.push("IGNORED"),
-                Ok(ProducerVerdict::Duplicate(known)) => {
+                Ok(ProducerVerdict::Duplicate(batch_metadata)) => {
                     verdicts.push("DUPLICATE");
-                    duplicate = Some(known);
-                    ends = true;
+                    duplicate = Some(batch_metadata);
+                    is_stopped = true;
                 }
                 Err(error) => {
                     verdicts.push(error.code().name());
                     actual_error = error.code();
-                    ends = true;
+                    is_stopped = true;
                 }
             }
         }
@@ -248,19 +248,23 @@ impl Replay {
             "ILLEGAL_ARGUMENT" => ErrorCode::UnknownServerError,
             name => error_code(name)?,
         };
-        same("error", &error, &actual_error)?;
-        let known = duplicate.map(|it| {
+        check_eq("error", &error, &actual_error)?;
+        let batch_metadata = duplicate.map(|it| {
             json!({
                 "first_seq": it.first_sequence(), "last_seq": it.last_sequence,
                 "first_offset": it.first_offset(), "last_offset": it.last_offset,
                 "timestamp": it.timestamp.as_millis(),
             })
         });
-        same("duplicate", &expect.find("duplicate").map(parse_large_integers), &known)?;
+        check_eq(
+            "duplicate",
+            &expect.find("duplicate").map(parse_large_integers),
+            &batch_metadata,
+        )?;
         if let Some(expected) = expect.find("verdicts") {
-            same("verdicts", expected, &json!(verdicts))?;
+            check_eq("verdicts", expected, &json!(verdicts))?;
         }
-        if !ends {
+        if !is_stopped {
             self.commit(append, op, step, expect)?;
         }
         Ok(())
@@ -275,12 +279,12 @@ impl Replay {
     ) -> Result<(), String> {
         let now = Timestamp::from_millis(0);
         self.states.commit(append, now).map_err(|error| error.to_string())?;
-        let mut ended = Vec::new();
+        let mut completed_transactions = Vec::new();
         while let Some(completed) = self.states.next_completed() {
-            ended.push(completed);
+            completed_transactions.push(completed);
             self.states.confirm_completed();
         }
-        if completed(expect, &ended, op)? {
+        if check_completed_transactions(expect, &completed_transactions, op)? {
             self.outcome = Outcome::Deviated;
         }
         if op == "replay" {
@@ -307,33 +311,33 @@ impl Replay {
             expect.find("error").and_then(Value::as_str).map_or(Ok(ErrorCode::None), error_code)?;
         let actual_error =
             started.as_ref().map_or_else(VerificationError::code, |_| ErrorCode::None);
-        same("error", &expected, &actual_error)?;
+        check_eq("error", &expected, &actual_error)?;
         match started {
-            Ok(guard) => self.same_guard(expect.integer("guard")?, guard),
+            Ok(guard) => self.check_guard(expect.integer("guard")?, guard),
             Err(_) => Ok(()),
         }
     }
 
     /// Returns the verification guard with this id in the scenario. An unknown id gives a guard
     /// that matches no other.
-    fn guard(&self, number: u64) -> Option<Guard> {
-        let number = NonZeroU64::new(number)?;
-        let known = self.guards.get(&number.get()).copied();
-        known.or_else(|| Some(Guard::new(number.saturating_add(1 << 40))))
+    fn guard(&self, guard_id: u64) -> Option<Guard> {
+        let guard_id = NonZeroU64::new(guard_id)?;
+        let known = self.guards.get(&guard_id.get()).copied();
+        known.or_else(|| Some(Guard::new(guard_id.saturating_add(1 << 40))))
     }
 
     /// Fails unless `guard` has this id in the scenario. A new guard gets the next id.
-    fn same_guard(&mut self, number: u64, guard: Option<Guard>) -> Result<(), String> {
+    fn check_guard(&mut self, guard_id: u64, guard: Option<Guard>) -> Result<(), String> {
         let Some(guard) = guard else {
-            return same("guard", &number, &0);
+            return check_eq("guard", &guard_id, &0);
         };
-        let known = self.guards.iter().find(|(_, it)| **it == guard).map(|(number, _)| *number);
+        let known = self.guards.iter().find(|(_, it)| **it == guard).map(|(guard_id, _)| *guard_id);
         let actual = known.unwrap_or_else(|| {
             let next = self.guards.len() as u64 + 1;
             self.guards.insert(next, guard);
             next
         });
-        same("guard", &number, &actual)
+        check_eq("guard", &guard_id, &actual)
     }
 
     fn truncate_and_reload(&mut self, step: &Fields<'_>) -> Result<(), String> {
@@ -359,14 +363,14 @@ impl Replay {
     fn take_snapshot(&mut self, expect: &Fields<'_>) -> Result<(), String> {
         let due = self.states.snapshot_due();
         let expected = expect.find("offset").map(integer).transpose()?;
-        same("offset", &expected, &due)?;
+        check_eq("offset", &expected, &due)?;
         let Some(offset) = due else {
             return Ok(());
         };
         let bytes = snapshot_file::write(&self.states);
         let name = snapshot_file_name(offset);
-        same("file", &expect.string("file")?, &name.as_str())?;
-        same("hex", &bytes_of(expect.string("hex")?)?, &bytes)?;
+        check_eq("file", &expect.string("file")?, &name.as_str())?;
+        check_eq("hex", &bytes_of(expect.string("hex")?)?, &bytes)?;
         self.files.insert(name, bytes);
         self.states.snapshot_written(offset);
         Ok(())
@@ -378,7 +382,7 @@ impl Replay {
         }
     }
 
-    fn list(&mut self) {
+    fn list_snapshots(&mut self) {
         let offsets = self.files.keys().filter_map(|name| snapshot_offset(name));
         self.states.list_snapshots(offsets);
     }
@@ -393,11 +397,11 @@ impl Replay {
         let mut pending = Map::new();
         for (producer_id, verification) in verifications {
             let guard = verification.guard();
-            let number = self.guards.iter().find(|(_, it)| **it == guard).map(|(it, _)| *it);
+            let guard_id = self.guards.iter().find(|(_, it)| **it == guard).map(|(it, _)| *it);
             pending.insert(
                 producer_id.to_string(),
                 json!({
-                    "guard": number,
+                    "guard": guard_id,
                     "lowest_sequence": verification.lowest_sequence(),
                     "epoch": verification.epoch(),
                     "supports_epoch_bump": verification.supports_epoch_bump(),
@@ -408,13 +412,13 @@ impl Replay {
         let mut actual = state_value(&self.states);
         actual["verification"] = Value::Object(pending);
         actual["files"] = json!(self.files.keys().collect::<Vec<_>>());
-        for (member, expected) in self.expected.as_object().into_iter().flatten() {
-            same(member, expected, &actual[member])?;
+        for (field_name, expected) in self.expected.as_object().into_iter().flatten() {
+            check_eq(field_name, expected, &actual[field_name])?;
         }
         let exported = self.states.export();
         let imported = ProducerStates::import(self.config.clone(), &exported)
-            .map_err(|error| format!("cannot enter the exported state: {error}"))?;
-        same("state that left and entered", &exported, &imported.export())
+            .map_err(|error| format!("cannot import the exported state: {error}"))?;
+        check_eq("state after export and import", &exported, &imported.export())
     }
 }
 
@@ -463,9 +467,10 @@ pub(crate) fn producer(entry: &ProducerEntry) -> Value {
 /// fields are replaced.
 fn apply(expected: &mut Value, patch: &Value) -> Result<(), String> {
     let patch = patch.as_object().ok_or("state is no object")?;
-    for (member, value) in patch {
-        let field = expected.get_mut(member).ok_or_else(|| format!("unknown member {member}"))?;
-        if member != "producers" && member != "verification" {
+    for (field_name, value) in patch {
+        let field =
+            expected.get_mut(field_name).ok_or_else(|| format!("unknown field {field_name}"))?;
+        if field_name != "producers" && field_name != "verification" {
             *field = parse_large_integers(value);
             continue;
         }
@@ -493,7 +498,10 @@ pub(crate) fn parse_large_integers(value: &Value) -> Value {
     }
 }
 
-fn configured(mut config: ProducerConfig, configs: &Fields<'_>) -> Result<ProducerConfig, String> {
+fn apply_configs(
+    mut config: ProducerConfig,
+    configs: &Fields<'_>,
+) -> Result<ProducerConfig, String> {
     if let Some(expiration) = configs.find("producer_id_expiration_ms") {
         let expiration = integer(expiration)?;
         config = config.with_expiration_ms(expiration).map_err(|error| error.to_string())?;

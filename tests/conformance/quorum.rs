@@ -1,7 +1,7 @@
 //! Values that the `kraft_*` vectors share: replica keys, endpoints, voter sets, and steps with a
 //! result or an error.
 
-use crate::fields::{Fields, same};
+use crate::fields::{Fields, check_eq};
 use crate::pins;
 #[cfg(feature = "std")]
 use kafka_coordination::kraft::voters::DirectoryId;
@@ -23,7 +23,7 @@ pub(crate) fn each_operation(
             let step = Fields::of(step)?;
             let response = replay(step.string("op")?, &step)?;
             compare(&step, &response)?;
-            step.all_read()
+            step.check_all_read()
         };
         run().map_err(|error| format!("step {} ({}): {error}", number + 1, step["op"]))?;
     }
@@ -33,17 +33,17 @@ pub(crate) fn each_operation(
 /// Compares a step's result with the expected one, corrected where Kafka has a defect.
 fn compare(step: &Fields<'_>, response: &StepResult) -> Result<(), String> {
     let (mut result, mut error) = (step.value("result")?, step.value("error")?);
-    if pins::deviate_as_labelled(step) {
+    if pins::report_labelled_deviations(step) {
         let Some(fixed) = step.find("expect_fixed") else {
-            pins::output("response", as_string(response));
+            pins::record_output("response", as_string(response));
             return Ok(());
         };
         let fixed = Fields::of(fixed)?;
         result = fixed.find("result").unwrap_or(result);
         error = fixed.find("error").unwrap_or(error);
-        fixed.all_read()?;
+        fixed.check_all_read()?;
     }
-    same("answer", &expected(result, error), &as_string(response))
+    check_eq("response", &expected(result, error), &as_string(response))
 }
 
 fn expected(result: &Value, error: &Value) -> String {
@@ -72,7 +72,7 @@ fn directory_id(value: &Value) -> Result<u128, String> {
 pub(crate) fn key(value: &Value) -> Result<ReplicaKey, String> {
     let fields = Fields::of(value)?;
     let key = key_of(&fields)?;
-    fields.all_read()?;
+    fields.check_all_read()?;
     Ok(key)
 }
 
@@ -90,7 +90,7 @@ pub(crate) fn key_value(key: &ReplicaKey) -> Value {
 pub(crate) fn endpoint(value: &Value) -> Result<(&str, &str, u16), String> {
     let fields = Fields::of(value)?;
     let endpoint = (fields.string("name")?, fields.string("host")?, fields.integer("port")?);
-    fields.all_read()?;
+    fields.check_all_read()?;
     Ok(endpoint)
 }
 
@@ -116,7 +116,7 @@ pub(crate) fn node(value: &Value) -> Result<Option<VoterNode>, String> {
     let (key, endpoints) = (key_of(&fields)?, endpoints(fields.list("endpoints")?)?);
     let (min, max) =
         (fields.integer("min_supported_version")?, fields.integer("max_supported_version")?);
-    fields.all_read()?;
+    fields.check_all_read()?;
     let versions = SupportedVersions::new(min, max).ok();
     Ok(versions.map(|supported_versions| VoterNode { key, endpoints, supported_versions }))
 }

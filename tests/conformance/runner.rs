@@ -10,11 +10,11 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 
 /// A component under test: its folder of vectors, and the function that replays one scenario.
-pub(crate) struct Subject {
+pub(crate) struct VectorSuite {
     /// The folder's name.
     pub(crate) folder: &'static str,
     /// Files that the folder's `FORMAT.md` marks as documentation. They are not replayed.
-    pub(crate) documentation: &'static [&'static str],
+    pub(crate) excluded_files: &'static [&'static str],
     /// Replays one scenario from its start.
     pub(crate) replay: fn(&Fields<'_>) -> Result<Outcome, String>,
 }
@@ -23,31 +23,31 @@ pub(crate) struct Subject {
 #[derive(Clone, Copy)]
 pub(crate) enum Outcome {
     /// All outputs equal Kafka's, apart from the deviations that were reported to [`pins`].
-    AsKafka,
+    MatchesKafka,
     /// All outputs are as expected, and the vector itself marks some of them as deviations.
     Deviated,
     /// The scenario needs a Cargo feature that this build lacks.
-    LeftOut,
+    FeatureDisabled,
 }
 
 /// The number of scenarios in a folder, in total and by outcome.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Tally {
+pub(crate) struct ScenarioCounts {
     found: usize,
-    left_out: usize,
+    feature_disabled: usize,
     failed: usize,
     replayed: usize,
     deviated: usize,
 }
 
-impl Tally {
+impl ScenarioCounts {
     /// Scenarios that were found but neither replayed nor reported as failed.
     fn skipped(&self) -> usize {
-        self.found - self.left_out - self.replayed - self.failed
+        self.found - self.feature_disabled - self.replayed - self.failed
     }
 }
 
-impl fmt::Display for Tally {
+impl fmt::Display for ScenarioCounts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
@@ -64,67 +64,68 @@ impl fmt::Display for Tally {
 }
 
 /// The environment variable that names a second root directory of vectors.
-const MORE_VECTORS: &str = "CONFORMANCE_VECTORS";
+const EXTRA_VECTORS_ENV_VAR: &str = "CONFORMANCE_VECTORS";
 
 /// The repository's own vectors.
-const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden");
+const GOLDEN_DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden");
 
 /// The maximum number of failures that are printed.
-const MAX_REPORTED: usize = 20;
+const MAX_REPORTED_FAILURES: usize = 20;
 
 /// The directories that contain folders of vectors.
 fn vector_roots() -> impl Iterator<Item = PathBuf> {
-    std::iter::once(PathBuf::from(GOLDEN)).chain(std::env::var_os(MORE_VECTORS).map(PathBuf::from))
+    std::iter::once(PathBuf::from(GOLDEN_DIR))
+        .chain(std::env::var_os(EXTRA_VECTORS_ENV_VAR).map(PathBuf::from))
 }
 
 /// The folders that have vectors, under all roots.
 pub(crate) fn folders_with_vectors() -> impl Iterator<Item = PathBuf> {
     let folders = vector_roots().flat_map(|root| sorted_entries(&root));
-    folders.filter(|folder| !vectors_below(folder).is_empty())
+    folders.filter(|folder| !vector_files_under(folder).is_empty())
 }
 
-/// Replays every `*.jsonl` file of the subject's folder, under all roots. Panics if a scenario
+/// Replays every `*.jsonl` file of the suite's folder, under all roots. Panics if a scenario
 /// fails, or if there is none.
-pub(crate) fn replay_folder(subject: &Subject) {
+pub(crate) fn replay_folder(suite: &VectorSuite) {
     let is_documentation = |file: &PathBuf| {
         let name = file.file_name().and_then(|name| name.to_str());
-        name.is_some_and(|name| subject.documentation.contains(&name))
+        name.is_some_and(|name| suite.excluded_files.contains(&name))
     };
-    let mut tally = Tally::default();
+    let mut counts = ScenarioCounts::default();
     let mut failures = Vec::new();
     let mut pinned = Vec::new();
     for (index, root) in vector_roots().enumerate() {
-        let folder = root.join(subject.folder);
-        for file in vectors_below(&folder).into_iter().filter(|file| !is_documentation(file)) {
-            let pin = replay_file(&folder, &file, subject, &mut tally, &mut failures);
+        let folder = root.join(suite.folder);
+        for file in vector_files_under(&folder).into_iter().filter(|file| !is_documentation(file)) {
+            let pin = replay_file(&folder, &file, suite, &mut counts, &mut failures);
             // Only the vectors in `tests/golden` have pins.
             pinned.extend((index == 0).then_some(pin));
         }
     }
 
     // Bypass the test harness, which captures the output of a passing test.
-    writeln!(std::io::stderr(), "conformance: {}: {tally}", subject.folder)
-        .expect("stderr is open");
-    let rendered: Vec<_> = failures.iter().take(MAX_REPORTED).map(String::as_str).collect();
+    writeln!(std::io::stderr(), "conformance: {}: {counts}", suite.folder).expect("stderr is open");
+    let reported: Vec<_> =
+        failures.iter().take(MAX_REPORTED_FAILURES).map(String::as_str).collect();
     assert!(
         failures.is_empty(),
         "{} failures, among them\n{}",
         failures.len(),
-        rendered.join("\n")
+        reported.join("\n")
     );
-    assert!(tally.replayed > 0, "no vectors of {}", subject.folder);
-    assert_eq!(tally.skipped(), 0);
+    assert!(counts.replayed > 0, "no vectors of {}", suite.folder);
+    assert_eq!(counts.skipped(), 0);
     // Pins apply only to a build that replays every scenario.
-    if tally.left_out == 0 {
-        pins::check(subject.folder, &pinned).unwrap_or_else(|difference| panic!("{difference}"));
+    if counts.feature_disabled == 0 {
+        pins::check(suite.folder, &pinned).unwrap_or_else(|difference| panic!("{difference}"));
     }
 }
 
 fn replay_file(
     folder: &Path,
     file: &Path,
-    subject: &Subject,
-    tally: &mut Tally,
+    suite: &VectorSuite,
+    counts: &mut ScenarioCounts,
     failures: &mut Vec<String>,
 ) -> FilePin {
     let string =
@@ -134,23 +135,23 @@ fn replay_file(
         if line.trim().is_empty() {
             continue;
         }
-        tally.found += 1;
-        let (name, result) = replay_line(line, subject);
+        counts.found += 1;
+        let (name, result) = replay_line(line, suite);
         let mut recording = Recording::take();
         match result {
-            Ok(Outcome::LeftOut) => tally.left_out += 1,
+            Ok(Outcome::FeatureDisabled) => counts.feature_disabled += 1,
             Ok(outcome) => {
-                tally.replayed += 1;
-                if !matches!(outcome, Outcome::AsKafka) {
-                    recording.default_rule("marked in the vector");
+                counts.replayed += 1;
+                if !matches!(outcome, Outcome::MatchesKafka) {
+                    recording.set_default_rule("marked in the vector");
                 }
                 if !recording.is_empty() {
-                    tally.deviated += 1;
+                    counts.deviated += 1;
                     pin.push(number + 1, name, recording);
                 }
             }
             Err(difference) => {
-                tally.failed += 1;
+                counts.failed += 1;
                 failures.push(format!("{}:{}: {name}: {difference}", file.display(), number + 1));
             }
         }
@@ -158,7 +159,7 @@ fn replay_file(
     pin
 }
 
-fn replay_line(line: &str, subject: &Subject) -> (String, Result<Outcome, String>) {
+fn replay_line(line: &str, suite: &VectorSuite) -> (String, Result<Outcome, String>) {
     let value: Value = match serde_json::from_str(line) {
         Ok(value) => value,
         Err(error) => return (String::from("?"), Err(error.to_string())),
@@ -170,9 +171,9 @@ fn replay_line(line: &str, subject: &Subject) -> (String, Result<Outcome, String
         let scenario = Fields::of(&value)?;
         // Single-step scenarios have no name.
         scenario.find(key);
-        let outcome = (subject.replay)(&scenario)?;
-        if !matches!(outcome, Outcome::LeftOut) {
-            scenario.all_read()?;
+        let outcome = (suite.replay)(&scenario)?;
+        if !matches!(outcome, Outcome::FeatureDisabled) {
+            scenario.check_all_read()?;
         }
         Ok(outcome)
     });
@@ -180,10 +181,10 @@ fn replay_line(line: &str, subject: &Subject) -> (String, Result<Outcome, String
     (name, result)
 }
 
-fn vectors_below(path: &Path) -> Vec<PathBuf> {
+fn vector_files_under(path: &Path) -> Vec<PathBuf> {
     if path.is_dir() {
         let entries = sorted_entries(path);
-        return entries.iter().flat_map(|entry| vectors_below(entry)).collect();
+        return entries.iter().flat_map(|entry| vector_files_under(entry)).collect();
     }
     if path.extension().is_some_and(|extension| extension == "jsonl") {
         return vec![path.to_owned()];

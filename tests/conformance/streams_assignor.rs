@@ -1,8 +1,8 @@
 //! The pure functions of streams groups: Kafka's `StickyTaskAssignor` and `InternalTopicManager`.
 
-use crate::fields::{Fields, integer, same};
+use crate::fields::{Fields, check_eq, integer};
 use crate::group_streams::configure_topology;
-use crate::runner::{Outcome, Subject};
+use crate::runner::{Outcome, VectorSuite};
 use kafka_coordination::group::streams::assignor::{
     StickyTaskAssignor, SubtopologySpec, TaskAssignment, TaskAssignor, TaskGroupSpec, TaskId,
     TaskMemberSpec,
@@ -10,8 +10,8 @@ use kafka_coordination::group::streams::assignor::{
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-pub(crate) const SUBJECT: Subject =
-    Subject { folder: "streams_assignor", documentation: &[], replay };
+pub(crate) const SUITE: VectorSuite =
+    VectorSuite { folder: "streams_assignor", excluded_files: &[], replay };
 
 fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     if scenario.find("topology").is_some() {
@@ -35,7 +35,7 @@ fn sticky(scenario: &Fields<'_>) -> Result<Outcome, String> {
         let (tasks, is_stateful) =
             (subtopology.integer("tasks")?, subtopology.boolean("stateful")?);
         subtopologies.push(SubtopologySpec::new(id, tasks, is_stateful));
-        subtopology.all_read()?;
+        subtopology.check_all_read()?;
     }
     // A subtopology that is not in the topology gets the index one past the last.
     let task = |id: &str, partition: &Value| -> Result<TaskId, String> {
@@ -43,7 +43,7 @@ fn sticky(scenario: &Fields<'_>) -> Result<Outcome, String> {
         Ok(TaskId { subtopology, partition: integer(partition)? })
     };
     let tasks = |member: &Fields<'_>, role: &str| -> Result<Vec<TaskId>, String> {
-        let by_subtopology = member.find(role).map_or_else(|| Ok(Fields::none()), Fields::of)?;
+        let by_subtopology = member.find(role).map_or_else(|| Ok(Fields::empty()), Fields::of)?;
         let mut tasks = Vec::new();
         for (id, _) in by_subtopology.entries() {
             for partition in by_subtopology.list(id)? {
@@ -64,7 +64,7 @@ fn sticky(scenario: &Fields<'_>) -> Result<Outcome, String> {
         });
         let offsets = offsets.collect::<Result<_, String>>()?;
         members.push(Member { id, process_id: member.string("process_id")?, roles, offsets });
-        member.all_read()?;
+        member.check_all_read()?;
     }
     let specs = members.iter().map(|member| {
         let mut spec = TaskMemberSpec::new(member.id, member.process_id);
@@ -81,11 +81,11 @@ fn sticky(scenario: &Fields<'_>) -> Result<Outcome, String> {
     for member in &members {
         let target = expect.object(member.id)?;
         targets.push((tasks(&target, "active")?, tasks(&target, "standby")?));
-        target.all_read()?;
+        target.check_all_read()?;
     }
-    expect.all_read()?;
-    same("targets", &Ok(TaskAssignment::new(targets)), &StickyTaskAssignor.assign(&group))?;
-    Ok(Outcome::AsKafka)
+    expect.check_all_read()?;
+    check_eq("targets", &Ok(TaskAssignment::new(targets)), &StickyTaskAssignor.assign(&group))?;
+    Ok(Outcome::MatchesKafka)
 }
 
 fn by_id<'a>(scenario: &Fields<'a>, key: &str) -> Result<BTreeMap<&'a str, Fields<'a>>, String> {

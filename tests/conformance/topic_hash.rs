@@ -1,34 +1,35 @@
 //! Topic hashes and group metadata hashes, computed from metadata images.
 
-use crate::fields::{Fields, integer, same};
+use crate::fields::{Fields, check_eq, integer};
 use crate::image::{Image, Topic, replicas, topic_id};
-use crate::runner::{Outcome, Subject};
+use crate::runner::{Outcome, VectorSuite};
 use kafka_coordination::group::{MetadataHash, Subscriptions, TopicHash, TopicHasher};
 use kafka_coordination::metadata::MetadataImage;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
 /// Vectors of metadata images with their hashes.
-pub(crate) const SUBJECT: Subject = Subject { folder: "topic_hash", documentation: &[], replay };
+pub(crate) const SUITE: VectorSuite =
+    VectorSuite { folder: "topic_hash", excluded_files: &[], replay };
 
 fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let image = image(scenario)?;
     let expect = scenario.object("expect")?;
-    let mut outcome = Outcome::AsKafka;
+    let mut outcome = Outcome::MatchesKafka;
     let mut hasher = TopicHasher::new();
     for value in expect.list("topics")? {
         let expect = Fields::of(value)?;
         if topic(&image, &mut hasher, &expect)? {
             outcome = Outcome::Deviated;
         }
-        expect.all_read()?;
+        expect.check_all_read()?;
     }
     for value in expect.list("groups")? {
         let expect = Fields::of(value)?;
         group(&image, &mut hasher, &expect)?;
-        expect.all_read()?;
+        expect.check_all_read()?;
     }
-    expect.all_read()?;
+    expect.check_all_read()?;
     Ok(outcome)
 }
 
@@ -38,21 +39,21 @@ fn image(scenario: &Fields<'_>) -> Result<Image, String> {
         let broker = Fields::of(broker)?;
         image.register(&broker)?;
         broker.boolean("in_controlled_shutdown")?;
-        broker.all_read()?;
+        broker.check_all_read()?;
     }
     for topic in scenario.list("topics")? {
         let topic = Fields::of(topic)?;
-        let mut of_partition = BTreeMap::new();
+        let mut replicas_by_partition = BTreeMap::new();
         for partition in topic.list("partitions")? {
             let partition = Fields::of(partition)?;
-            of_partition
+            replicas_by_partition
                 .insert(partition.integer("partition")?, replicas(partition.value("replicas")?)?);
-            partition.all_read()?;
+            partition.check_all_read()?;
         }
         let id = topic_id(topic.string("id")?)?;
-        let of_name = Topic { id, replicas: of_partition };
-        image.topics.insert(topic.string("name")?.to_owned(), of_name);
-        topic.all_read()?;
+        let image_topic = Topic { id, replicas: replicas_by_partition };
+        image.topics.insert(topic.string("name")?.to_owned(), image_topic);
+        topic.check_all_read()?;
     }
     Ok(image)
 }
@@ -62,28 +63,28 @@ fn image(scenario: &Fields<'_>) -> Result<Image, String> {
 fn topic(image: &Image, hasher: &mut TopicHasher, expect: &Fields<'_>) -> Result<bool, String> {
     let name = expect.string("name")?;
     let topic = image.topic_by_name(name);
-    same("exists", &expect.boolean("exists")?, &topic.is_some())?;
+    check_eq("exists", &expect.boolean("exists")?, &topic.is_some())?;
     let error = expect.string("error")?;
     let hash = expect.value("topic_hash")?;
     let without_racks = expect.value("topic_hash_missing_partition_as_no_racks")?;
     let racks = expect.value("partition_racks")?;
     let Some(topic) = topic else {
-        same("error", &error, &"NONE")?;
-        same("racks", racks, &Value::Null)?;
-        same("hash of Kafka", &0, &integer(hash)?)?;
-        same("hash", &None, &TopicHash::of(image, name))?;
+        check_eq("error", &error, &"NONE")?;
+        check_eq("racks", racks, &Value::Null)?;
+        check_eq("hash of Kafka", &0, &integer(hash)?)?;
+        check_eq("hash", &None, &TopicHash::of(image, name))?;
         return Ok(false);
     };
-    let of_partition = |partition| {
+    let racks_of = |partition| {
         let replicas = topic.replicas(partition)?;
         Some(replicas.iter().filter_map(|&broker| image.rack(broker)).collect::<Vec<_>>())
     };
-    let actual: Vec<_> = (0..topic.partition_count()).map(of_partition).collect();
-    same("racks", racks, &serde_json::json!(actual))?;
+    let actual: Vec<_> = (0..topic.partition_count()).map(racks_of).collect();
+    check_eq("racks", racks, &serde_json::json!(actual))?;
     let is_deviation = error != "NONE";
     let expected: i64 = integer(if is_deviation { without_racks } else { hash })?;
-    same("hash", &expected, &hasher.topic_hash(image, topic).as_i64())?;
-    same("hash by name", &Some(TopicHash::from_i64(expected)), &TopicHash::of(image, name))?;
+    check_eq("hash", &expected, &hasher.topic_hash(image, topic).as_i64())?;
+    check_eq("hash by name", &Some(TopicHash::from_i64(expected)), &TopicHash::of(image, name))?;
     Ok(is_deviation)
 }
 
@@ -95,25 +96,25 @@ fn group(image: &Image, hasher: &mut TopicHasher, expect: &Fields<'_>) -> Result
     let after = cache(&expect.object("topic_hash_cache_after")?)?;
 
     // First with a topic hash cache that the caller keeps.
-    let mut known = before.clone();
+    let mut cached = before.clone();
     let mut existing = Vec::new();
     for &name in &names {
         if let Some(topic) = image.topic_by_name(name) {
             let compute = || hasher.topic_hash(image, topic);
-            existing.push((name, *known.entry(name.to_owned()).or_insert_with(compute)));
+            existing.push((name, *cached.entry(name.to_owned()).or_insert_with(compute)));
         }
     }
-    same("hash", &expected, &MetadataHash::of(existing).as_i64())?;
-    same("cache", &after, &known)?;
+    check_eq("hash", &expected, &MetadataHash::of(existing).as_i64())?;
+    check_eq("cache", &after, &cached)?;
 
     // Then with the crate's cache, which only holds hashes that it computed for existing topics.
     if before.is_empty() {
         let mut subscriptions = Subscriptions::new(1);
         subscriptions.subscribe("group", &names);
         let hash = subscriptions.metadata_hash("group", image);
-        same("hash of the subscription", &expected, &hash.as_i64())?;
-        let known = subscriptions.topic_hashes().map(|(name, hash)| (name.to_string(), hash));
-        same("hashes of the subscription", &after, &known.collect())?;
+        check_eq("hash of the subscription", &expected, &hash.as_i64())?;
+        let cached = subscriptions.topic_hashes().map(|(name, hash)| (name.to_string(), hash));
+        check_eq("hashes of the subscription", &after, &cached.collect())?;
     }
     Ok(())
 }

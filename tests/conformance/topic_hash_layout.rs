@@ -1,15 +1,15 @@
 //! The byte layout of the input to the topic hash and the group metadata hash.
 
-use crate::fields::{Fields, integer, same};
+use crate::fields::{Fields, check_eq, integer};
 use crate::image::{Image, Topic, topic_id};
-use crate::runner::{Outcome, Subject};
+use crate::runner::{Outcome, VectorSuite};
 use crate::value::columns;
 use kafka_coordination::group::{MetadataHash, TopicHash};
 use std::collections::BTreeMap;
 
 /// Vectors of hash inputs with their hashes.
-pub(crate) const SUBJECT: Subject =
-    Subject { folder: "topic_hash_layout", documentation: &[], replay };
+pub(crate) const SUITE: VectorSuite =
+    VectorSuite { folder: "topic_hash_layout", excluded_files: &[], replay };
 
 fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let expected: i64 = integer(scenario.value("hash")?)?;
@@ -21,8 +21,8 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     // The crate does not expose the bytes that it hashes; equal hashes imply equal bytes.
     scenario.integer::<i64>("preimage_len")?;
     scenario.find("preimage");
-    same("hash", &expected, &actual)?;
-    Ok(Outcome::AsKafka)
+    check_eq("hash", &expected, &actual)?;
+    Ok(Outcome::MatchesKafka)
 }
 
 /// The hash of a topic in an image with a broker for each rack.
@@ -53,6 +53,6 @@ fn group(scenario: &Fields<'_>) -> Result<MetadataHash, String> {
     let mut topics: Vec<(&str, TopicHash)> = topics.collect::<Result<_, String>>()?;
     let hash = MetadataHash::of(topics.iter().copied());
     topics.reverse();
-    same("hash in another order", &hash, &MetadataHash::of(topics))?;
+    check_eq("hash in another order", &hash, &MetadataHash::of(topics))?;
     Ok(hash)
 }

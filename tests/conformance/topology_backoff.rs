@@ -1,40 +1,40 @@
 //! `topology_backoff`: the per-group backoff between requests for a topology description. Each
 //! scenario uses one `Backoff`.
 
-use crate::fields::{Fields, each_step, same};
+use crate::fields::{Fields, check_eq, each_step};
 use crate::pins;
-use crate::runner::{Outcome, Subject};
+use crate::runner::{Outcome, VectorSuite};
 use core::num::NonZeroU32;
 use kafka_coordination::topology::{Backoff, BackoffConfig, BackoffWindow};
 use kafka_coordination::{Monotonic, Random};
 use serde_json::Value;
 
-pub(crate) const SUBJECT: Subject =
-    Subject { folder: "topology_backoff", documentation: &[], replay };
+pub(crate) const SUITE: VectorSuite =
+    VectorSuite { folder: "topology_backoff", excluded_files: &[], replay };
 
 /// A source of randomness that panics if it is used, because the vectors have no jitter.
 pub(crate) struct NoJitter;
 
 impl Random for NoJitter {
     fn below(&mut self, _: NonZeroU32) -> u32 {
-        panic!("without jitter nothing is drawn")
+        panic!("a backoff without jitter needs no random value")
     }
 }
 
 /// The backoff config of the vectors.
 pub(crate) fn without_jitter() -> BackoffConfig {
-    BackoffConfig::default().with_jitter_percent(0).expect("a legal share")
+    BackoffConfig::default().with_jitter_percent(0).expect("a valid percentage")
 }
 
 fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
-    let given = scenario.object("backoff")?;
-    same("jitter", &0, &given.integer::<i64>("jitter")?)?;
+    let config_fields = scenario.object("backoff")?;
+    check_eq("jitter", &0, &config_fields.integer::<i64>("jitter")?)?;
     let config = without_jitter()
-        .with_initial_ms(given.integer("initial_delay_ms")?)
-        .with_max_ms(given.integer("max_delay_ms")?)
-        .with_multiplier(given.integer("multiplier")?)
+        .with_initial_ms(config_fields.integer("initial_delay_ms")?)
+        .with_max_ms(config_fields.integer("max_delay_ms")?)
+        .with_multiplier(config_fields.integer("multiplier")?)
         .map_err(|error| error.to_string())?;
-    given.all_read()?;
+    config_fields.check_all_read()?;
     let mut backoff = Backoff::new(config, 0);
     each_step(scenario, |op, step, expect| {
         let now = Monotonic::from_millis(step.integer("now_ms")?);
@@ -60,7 +60,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
             }
             op => return Err(format!("unknown op {op}")),
         };
-        same("result", &expect.value("result")?.as_bool(), &result)?;
+        check_eq("result", &expect.value("result")?.as_bool(), &result)?;
         let expected = window(expect.value("entry")?)?;
         let mut actual = backoff.get(group).copied();
         if config != without_jitter()
@@ -70,11 +70,11 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
             // If the maximum delay is not the initial delay times a power of the multiplier,
             // Kafka's floating-point result can be one millisecond short of it.
             actual.ends = expected.ends;
-            pins::deviate("maximum delay reached exactly");
+            pins::report_deviation("maximum delay reached exactly");
         }
-        same("entry", &expected, &actual)
+        check_eq("entry", &expected, &actual)
     })?;
-    Ok(Outcome::AsKafka)
+    Ok(Outcome::MatchesKafka)
 }
 
 /// Reads a backoff window, or `None` for `null`.
@@ -88,6 +88,6 @@ pub(crate) fn window(entry: &Value) -> Result<Option<BackoffWindow>, String> {
         attempts: entry.integer("attempts")?,
         ends: Monotonic::from_millis(entry.integer("next_attempt_ms")?),
     };
-    entry.all_read()?;
+    entry.check_all_read()?;
     Ok(Some(window))
 }

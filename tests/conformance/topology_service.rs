@@ -1,12 +1,12 @@
 //! `topology_service`: end-to-end flows of a broker, with every write and plugin call in order.
 //!
-//! `known_windows` lists the Kafka defects that a scenario triggers. Scenarios without any end as
-//! in Kafka, except that the crate keeps fewer backoff windows: none for a deleted group or an
-//! unloaded shard (Kafka keeps those forever), none started by a plugin call from before a reload,
-//! and none for a group of a batch once its own description is deleted. In the other scenarios
-//! Kafka may lose or leak a description, or calls the plugin needlessly. There the comparison stops
-//! at the first difference, and the crate is checked for the two guarantees that Kafka breaks: no
-//! description is lost, and none is leaked.
+//! A vector's field `known_windows` lists the Kafka defects that its scenario triggers. Scenarios
+//! without defects end as in Kafka, except that the crate keeps fewer backoff windows: none for a
+//! deleted group or an unloaded shard (Kafka keeps those forever), none started by a plugin call
+//! from before a reload, and none for a group in a batch of deletions once its own topology
+//! description is deleted. In scenarios with defects, Kafka may lose or leak a description, or call
+//! the plugin needlessly. There the comparison stops at the first difference, and the crate is
+//! checked for the two guarantees that Kafka breaks: no description is lost, and none is leaked.
 //!
 //! A barrier is the write that marks the stored topology epoch as uncertain before a plugin call.
 //!
@@ -19,11 +19,11 @@
 //! | `push_of_the_stored_epoch` | the push completes without calling the plugin |
 //! | `push_with_uncommitted_records` | the push is validated against the latest members, atomically with the barrier |
 //! | `conversion_and_push_share_the_backoff_slot` | conversions and pushes have separate backoff windows |
-//! | `join_of_a_streams_group_with_a_member_id` | the join is refused without calling the plugin |
+//! | `join_of_a_streams_group_with_a_member_id` | the join is rejected without calling the plugin |
 
-use crate::fields::{Fields, each_step, same};
+use crate::fields::{Fields, check_eq, each_step};
 use crate::pins;
-use crate::runner::{Outcome, Subject};
+use crate::runner::{Outcome, VectorSuite};
 use crate::streams_broker::{Behaviour, Broker, CallId, Event, Gate, Group, Response};
 use crate::topology_backoff::{window, without_jitter};
 use crate::topology_epoch::{description_epochs, error, optional_topology_epoch};
@@ -35,8 +35,8 @@ use kafka_coordination::{ErrorCode, Monotonic};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
-pub(crate) const SUBJECT: Subject =
-    Subject { folder: "topology_service", documentation: &[], replay };
+pub(crate) const SUITE: VectorSuite =
+    VectorSuite { folder: "topology_service", excluded_files: &[], replay };
 
 struct Replay {
     broker: Broker,
@@ -44,20 +44,20 @@ struct Replay {
     /// Group ids that were mentioned so far.
     ids: BTreeSet<String>,
     /// Kafka's backoff windows, one per group.
-    windows: BTreeMap<String, BackoffWindow>,
+    backoff_windows: BTreeMap<String, BackoffWindow>,
     /// The groups whose backoff window differs from Kafka's on purpose.
-    differing: BTreeSet<String>,
+    groups_with_other_backoff: BTreeSet<String>,
     /// The crate's plugin call id for each of Kafka's.
-    calls: BTreeMap<CallId, CallId>,
+    call_ids: BTreeMap<CallId, CallId>,
     /// Kafka's outstanding plugin calls, each with its group.
-    open: BTreeMap<CallId, String>,
+    outstanding_calls: BTreeMap<CallId, String>,
     /// The outstanding calls that were made before the shard was unloaded.
-    outlived: BTreeSet<CallId>,
+    calls_before_unload: BTreeSet<CallId>,
     /// The group whose plugin call the current step completes.
     completed_group: Option<String>,
     /// Whether the vectors currently omit streams groups. They do so after a load of uncommitted
     /// records, until the next commit.
-    leaves_out: bool,
+    omits_streams_groups: bool,
 }
 
 fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
@@ -69,6 +69,7 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let plugin = if has_plugin { Plugin::Present(Fencing::Tokens) } else { Plugin::Absent };
     let config = TopologyConfig::default().with_plugin(plugin).with_backoff(without_jitter());
     let commits_at_once = scenario.boolean("auto_commit")?;
+    // `known_windows` names the Kafka defects that the scenario triggers.
     let may_differ = !scenario.list("known_windows")?.is_empty();
 
     let ids = groups.keys().cloned().collect();
@@ -84,26 +85,26 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
         broker,
         commits_at_once,
         ids,
-        windows: BTreeMap::new(),
-        differing: BTreeSet::new(),
-        calls: BTreeMap::new(),
-        open: BTreeMap::new(),
-        outlived: BTreeSet::new(),
+        backoff_windows: BTreeMap::new(),
+        groups_with_other_backoff: BTreeSet::new(),
+        call_ids: BTreeMap::new(),
+        outstanding_calls: BTreeMap::new(),
+        calls_before_unload: BTreeSet::new(),
         completed_group: None,
-        leaves_out: false,
+        omits_streams_groups: false,
     };
     each_step(scenario, |op, step, expect| {
         step.integer::<i64>("now_ms")?;
         let before = replay.states();
-        replay.operate(op, step)?;
+        replay.run_operation(op, step)?;
         let broker = &replay.broker;
         let events = format!("{:?} {:?}", broker.events, broker.responses);
         let compared = replay.compare(&before, expect);
-        replay.leaves_out &= !matches!(op, "commit" | "restart_broker");
+        replay.omits_streams_groups &= !matches!(op, "commit" | "restart_broker");
         if !pins::has_diverged()
             && let Err(difference) = compared
         {
-            pins::diverge(if may_differ {
+            pins::report_divergence(if may_differ {
                 "labelled defect"
             } else if replay.broker.has_overlapped {
                 "overlapping operations"
@@ -113,14 +114,17 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
                 return Err(difference);
             });
         }
-        if pins::has_diverged() || !replay.differing.is_empty() {
+        if pins::has_diverged() || !replay.groups_with_other_backoff.is_empty() {
             let manager = &replay.broker.manager;
-            let windows = replay
+            let backoff_windows = replay
                 .ids
                 .iter()
                 .map(|id| (manager.push_window(id), manager.conversion_window(id)));
-            let windows: Vec<_> = windows.collect();
-            pins::output(op, format_args!("{events} {} {windows:?}", json!(replay.states())));
+            let backoff_windows: Vec<_> = backoff_windows.collect();
+            pins::record_output(
+                op,
+                format_args!("{events} {} {backoff_windows:?}", json!(replay.states())),
+            );
         }
         expect.entries().for_each(drop);
         Ok(())
@@ -128,11 +132,11 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     if has_plugin {
         replay.check_guarantees()?;
     }
-    Ok(Outcome::AsKafka)
+    Ok(Outcome::MatchesKafka)
 }
 
 impl Replay {
-    fn operate(&mut self, op: &str, step: &Fields<'_>) -> Result<(), String> {
+    fn run_operation(&mut self, op: &str, step: &Fields<'_>) -> Result<(), String> {
         let broker = &mut self.broker;
         let request = || step.integer("request");
         self.completed_group = None;
@@ -169,11 +173,11 @@ impl Replay {
             "expiration_sweep" => broker.expire_groups(request()?),
             "complete_plugin_call" => {
                 let call = step.integer("call")?;
-                let ending = behaviour(step.string("outcome")?)?;
-                self.completed_group = self.open.remove(&call);
+                let outcome = behaviour(step.string("outcome")?)?;
+                self.completed_group = self.outstanding_calls.remove(&call);
                 // After the flows have diverged, the crate may have no such call.
-                if let Some(&call) = self.calls.get(&call) {
-                    broker.complete_call(call, ending);
+                if let Some(&call) = self.call_ids.get(&call) {
+                    broker.complete_call(call, outcome);
                 }
             }
             "fail_appends" => {
@@ -184,18 +188,18 @@ impl Replay {
             "advance_time" => broker.advance(step.integer("ms")?),
             "unload_shard" => {
                 broker.unload();
-                self.outlived.extend(self.open.keys());
+                self.calls_before_unload.extend(self.outstanding_calls.keys());
             }
             "load_shard" => {
-                self.leaves_out = broker.log.latest != broker.log.committed;
+                self.omits_streams_groups = broker.log.latest != broker.log.committed;
                 broker.load();
             }
             "restart_broker" => {
                 broker.restart(step.boolean("keep_uncommitted")?);
-                self.windows.clear();
-                self.differing.clear();
-                self.open.clear();
-                self.outlived.clear();
+                self.backoff_windows.clear();
+                self.groups_with_other_backoff.clear();
+                self.outstanding_calls.clear();
+                self.calls_before_unload.clear();
             }
             op => return Err(format!("unknown op {op}")),
         }
@@ -209,7 +213,7 @@ impl Replay {
     /// crate.
     fn continues_in_kafka(&self, op: &str) -> bool {
         let is_visible = self.broker.is_loaded() || op == "cleanup_cycle";
-        is_visible && !self.outlived.is_empty()
+        is_visible && !self.calls_before_unload.is_empty()
     }
 
     /// The latest and the committed state of each group that was mentioned.
@@ -237,10 +241,10 @@ impl Replay {
         let mut responses = std::mem::take(&mut self.broker.responses);
         let (expected, mut expected_responses) = trace(expect.list("trace")?)?;
         self.pair_calls(&expected, &actual);
-        same("log and plugin", &normalised_events(&expected), &normalised_events(&actual))?;
-        let differed = !self.differing.is_empty();
+        check_eq("log and plugin", &normalised_events(&expected), &normalised_events(&actual))?;
+        let differed = !self.groups_with_other_backoff.is_empty();
         self.track_backoff_windows(expect)?;
-        let differs = differed || !self.differing.is_empty();
+        let differs = differed || !self.groups_with_other_backoff.is_empty();
         for responses in [&mut responses, &mut expected_responses] {
             for response in responses.values_mut() {
                 // Whether a description is requested from a member depends on the backoff window.
@@ -251,7 +255,7 @@ impl Replay {
                 }
             }
         }
-        same("responses", &expected_responses, &responses)?;
+        check_eq("responses", &expected_responses, &responses)?;
         let after = self.states();
         let none = [latest_state(None), committed_state(None)];
         for (at, key) in [(0, "changed_groups"), (1, "changed_committed_groups")] {
@@ -265,38 +269,45 @@ impl Replay {
                 has_changed.then_some(state)
             });
             let expected = expect.list(key)?;
-            let is_compared = |state: &Value| !self.leaves_out || expected.contains(state);
-            same(key, &expected, &&*changed.filter(is_compared).collect::<Vec<_>>())?;
+            let is_compared =
+                |state: &Value| !self.omits_streams_groups || expected.contains(state);
+            check_eq(key, &expected, &&*changed.filter(is_compared).collect::<Vec<_>>())?;
         }
         let manager = &self.broker.manager;
-        for id in self.ids.difference(&self.differing) {
+        for id in self.ids.difference(&self.groups_with_other_backoff) {
             let window = manager.push_window(id).or_else(|| manager.conversion_window(id));
-            same(&format!("window of {id}"), &self.windows.get(id).copied(), &window.copied())?;
+            check_eq(
+                &format!("window of {id}"),
+                &self.backoff_windows.get(id).copied(),
+                &window.copied(),
+            )?;
         }
         Ok(())
     }
 
     /// Tracks Kafka's backoff windows, and the groups whose window may differ in the crate.
     fn track_backoff_windows(&mut self, expect: &Fields<'_>) -> Result<(), String> {
-        let responded = self.completed_group.take();
+        let completed_group = self.completed_group.take();
         for change in expect.list("changed_backoff")? {
             let group_id = string(change, "group_id")?;
-            self.windows.remove(group_id);
-            self.windows.extend(window(&change["entry"])?.map(|it| (group_id.to_owned(), it)));
+            self.backoff_windows.remove(group_id);
+            self.backoff_windows
+                .extend(window(&change["entry"])?.map(|it| (group_id.to_owned(), it)));
             // Kafka clears the windows of all groups in a batch when its last plugin call
             // completes.
-            if responded.as_deref().is_some_and(|it| it != group_id) {
-                self.differing.insert(group_id.to_owned());
+            if completed_group.as_deref().is_some_and(|it| it != group_id) {
+                self.groups_with_other_backoff.insert(group_id.to_owned());
             }
         }
         // The crate keeps no window for a deleted group or an unloaded shard.
         let Broker { manager, log, .. } = &self.broker;
-        let is_there = |id: &str| self.broker.is_loaded() && log.latest.streams(id).is_some();
-        let gone = self.windows.keys().filter(|id| !is_there(id));
-        self.differing.extend(gone.cloned().chain(responded));
-        self.differing.retain(|id| self.windows.get(id) != manager.push_window(id));
-        if !self.differing.is_empty() {
-            pins::deviate("back-off window differs");
+        let exists = |id: &str| self.broker.is_loaded() && log.latest.streams(id).is_some();
+        let missing_groups = self.backoff_windows.keys().filter(|id| !exists(id));
+        self.groups_with_other_backoff.extend(missing_groups.cloned().chain(completed_group));
+        self.groups_with_other_backoff
+            .retain(|id| self.backoff_windows.get(id) != manager.push_window(id));
+        if !self.groups_with_other_backoff.is_empty() {
+            pins::report_deviation("back-off window differs");
         }
         Ok(())
     }
@@ -306,11 +317,11 @@ impl Replay {
             if let Event::Set { call, group_id, behaviour: Behaviour::Pending, .. }
             | Event::Delete { call, group_id, behaviour: Behaviour::Pending } = expected
             {
-                self.open.insert(*call, group_id.clone());
+                self.outstanding_calls.insert(*call, group_id.clone());
             }
             let pair = actual.iter().find(|it| without_call_id(it) == without_call_id(expected));
             if let (Some(kafka_id), Some(crate_id)) = (call_id(expected), pair.and_then(call_id)) {
-                self.calls.insert(kafka_id, crate_id);
+                self.call_ids.insert(kafka_id, crate_id);
             }
         }
     }
@@ -328,17 +339,17 @@ impl Replay {
             let Some(&call) = broker.plugin.pending().first() else { break };
             broker.complete_call(call, Behaviour::Success);
         }
-        same("operations under way", &0, &broker.manager.operation_count())?;
+        check_eq("operations in progress", &0, &broker.manager.operation_count())?;
         for (group_id, group) in &broker.log.latest.0 {
             if let StoredEpoch::Held(epoch) = group.description_epochs.stored {
-                let held = broker.plugin.description_epoch(group_id);
-                same(&format!("lost: {group_id}"), &Some(epoch.get()), &held)?;
+                let epoch_in_plugin = broker.plugin.description_epoch(group_id);
+                check_eq(&format!("lost: {group_id}"), &Some(epoch.get()), &epoch_in_plugin)?;
             }
         }
         for group_id in broker.plugin.groups() {
             let group = broker.log.latest.streams(group_id);
             let is_known = group.is_some_and(|it| it.belief.stored.wants_delete());
-            same(&format!("leaked: {group_id}"), &false, &!is_known)?;
+            check_eq(&format!("leaked: {group_id}"), &false, &!is_known)?;
         }
         Ok(())
     }
@@ -467,18 +478,18 @@ fn string<'a>(object: &'a Value, key: &str) -> Result<&'a str, String> {
 
 fn initial_group(group: &Value) -> Result<Group, String> {
     let fields = Fields::of(group)?;
-    let mut given = Group::new(string(group, "type")?);
+    let mut initial = Group::new(string(group, "type")?);
     let members = fields.list("members")?.iter().filter_map(Value::as_str);
-    given.members = members.map(str::to_owned).collect();
-    given.epoch = fields.integer("group_epoch")?;
-    given.current = optional_topology_epoch(fields.value("topology_epoch")?)?;
-    if given.is_streams() {
-        given.description_epochs = description_epochs(&fields)?;
+    initial.members = members.map(str::to_owned).collect();
+    initial.epoch = fields.integer("group_epoch")?;
+    initial.current = optional_topology_epoch(fields.value("topology_epoch")?)?;
+    if initial.is_streams() {
+        initial.description_epochs = description_epochs(&fields)?;
     }
-    given.has_offsets = fields.integer::<u32>("committed_offsets")?
+    initial.has_offsets = fields.integer::<u32>("committed_offsets")?
         + fields.integer::<u32>("pending_transactional_offsets")?
         > 0;
-    Ok(given)
+    Ok(initial)
 }
 
 fn latest_state(group: Option<&Group>) -> Value {

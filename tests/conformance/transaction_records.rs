@@ -1,7 +1,7 @@
 //! The records of `__transaction_state`, and transaction metadata in the JSON format of the
 //! vectors.
 
-use crate::fields::{Fields, integer, same};
+use crate::fields::{Fields, check_eq, integer};
 use crate::runner::Outcome;
 use kafka_coordination::TransactionVersion;
 use kafka_coordination::transaction::{
@@ -35,13 +35,13 @@ pub(crate) fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     if let Some(state) = expected.get_mut("state") {
         *state = with_defaults(state);
     }
-    same("read", &expected, &actual)?;
+    check_eq("read", &expected, &actual)?;
 
     if scenario.string("kind")? == "record" {
         let (id, entry) = read.map_err(|error| error.to_string())?;
         let mut written = Vec::new();
         encode_transaction_key(id, &mut written);
-        same("key", &hex(&key), &hex(&written))?;
+        check_eq("key", &hex(&key), &hex(&written))?;
         if let (Some(entry), Some(value)) = (entry, value) {
             // Value version 0 is written while `transaction.version` is below 1.
             let version = TransactionVersion::new(scenario.integer("value_version")?);
@@ -49,10 +49,10 @@ pub(crate) fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
             let change = EntryChange { values: entry.values, partitions };
             let mut written = Vec::new();
             encode_transaction_value(&entry, &change, version, &mut written);
-            same("value", &hex(&value), &hex(&written))?;
+            check_eq("value", &hex(&value), &hex(&written))?;
         }
     }
-    Ok(Outcome::AsKafka)
+    Ok(Outcome::MatchesKafka)
 }
 
 /// Converts a transaction's metadata to JSON, with all fields.

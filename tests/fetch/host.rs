@@ -21,11 +21,11 @@ pub(crate) const FOO: Topic = Topic { id: 1, name: "foo" };
 pub(crate) const BAR: Topic = Topic { id: 2, name: "bar" };
 pub(crate) const ZAR: Topic = Topic { id: 3, name: "zar" };
 
-/// The newest `Fetch` version, and the last version with topic names.
-pub(crate) const BY_ID: i16 = 18;
-pub(crate) const BY_NAME: i16 = 12;
+/// The newest `Fetch` version, which has topic ids, and the last version with topic names.
+pub(crate) const TOPIC_ID_VERSION: i16 = 18;
+pub(crate) const TOPIC_NAME_VERSION: i16 = 12;
 
-pub(crate) const PARAMS: FetchParams = FetchParams::new(0, 1000);
+pub(crate) const DEFAULT_FETCH_PARAMS: FetchParams = FetchParams::new(0, 1000);
 
 /// A builder of a fetch request.
 #[derive(Clone, Debug)]
@@ -42,7 +42,7 @@ pub(crate) struct Request {
 /// A request of the newest version, by a consumer, with empty lists.
 pub(crate) fn fetch(session_id: i32, epoch: i32) -> Request {
     Request {
-        version: BY_ID,
+        version: TOPIC_ID_VERSION,
         metadata: FetchMetadata { session_id, epoch },
         fetcher: FetcherKind::Consumer,
         profile: Profile::default(),
@@ -58,8 +58,8 @@ impl Request {
         self
     }
 
-    pub(crate) fn by_name(self) -> Self {
-        self.version(BY_NAME)
+    pub(crate) fn without_topic_ids(self) -> Self {
+        self.version(TOPIC_NAME_VERSION)
     }
 
     pub(crate) fn follower(mut self) -> Self {
@@ -78,7 +78,7 @@ impl Request {
     }
 
     pub(crate) fn with_partition(self, topic: Topic, partition: i32) -> Self {
-        self.with_partition_params(topic, partition, PARAMS)
+        self.with_partition_params(topic, partition, DEFAULT_FETCH_PARAMS)
     }
 
     /// Adds the partitions `0..count` of a topic.
@@ -107,9 +107,13 @@ impl Request {
         names: &impl Fn(TopicId) -> Option<TopicName>,
         now: i64,
     ) -> FetchContext {
-        let by_id = self.version > BY_NAME;
+        let uses_topic_ids = self.version > TOPIC_NAME_VERSION;
         let wire_topic = |topic: Topic| {
-            if by_id { (TopicId::from_u128(topic.id), "") } else { (TopicId::ZERO, topic.name) }
+            if uses_topic_ids {
+                (TopicId::from_u128(topic.id), "")
+            } else {
+                (TopicId::ZERO, topic.name)
+            }
         };
         let requested = self.requested.iter().map(|&(topic, requested)| {
             let (id, name) = wire_topic(topic);
@@ -139,11 +143,11 @@ pub(crate) struct ReadResult {
     log_start_offset: i64,
     pub(crate) error: ErrorCode,
     records: u32,
-    aborted: Option<u32>,
-    preferred: bool,
-    diverging: bool,
-    leader: bool,
-    revisit: bool,
+    aborted_transactions: Option<u32>,
+    has_preferred_replica: bool,
+    has_diverging_epoch: bool,
+    has_current_leader: bool,
+    needs_revisit: bool,
 }
 
 /// Returns a read result with this high watermark, log start offset 0 and no records.
@@ -153,11 +157,11 @@ pub(crate) const fn at_hwm(high_watermark: i64) -> ReadResult {
         log_start_offset: 0,
         error: ErrorCode::None,
         records: 0,
-        aborted: None,
-        preferred: false,
-        diverging: false,
-        leader: false,
-        revisit: false,
+        aborted_transactions: None,
+        has_preferred_replica: false,
+        has_diverging_epoch: false,
+        has_current_leader: false,
+        needs_revisit: false,
     }
 }
 
@@ -182,28 +186,28 @@ impl ReadResult {
         self
     }
 
-    pub(crate) const fn aborted(mut self, count: Option<u32>) -> Self {
-        self.aborted = count;
+    pub(crate) const fn with_aborted_transactions(mut self, count: Option<u32>) -> Self {
+        self.aborted_transactions = count;
         self
     }
 
-    pub(crate) const fn preferred(mut self) -> Self {
-        self.preferred = true;
+    pub(crate) const fn with_preferred_replica(mut self) -> Self {
+        self.has_preferred_replica = true;
         self
     }
 
-    pub(crate) const fn diverging(mut self) -> Self {
-        self.diverging = true;
+    pub(crate) const fn with_diverging_epoch(mut self) -> Self {
+        self.has_diverging_epoch = true;
         self
     }
 
-    pub(crate) const fn leader(mut self) -> Self {
-        self.leader = true;
+    pub(crate) const fn with_current_leader(mut self) -> Self {
+        self.has_current_leader = true;
         self
     }
 
-    pub(crate) const fn revisit(mut self) -> Self {
-        self.revisit = true;
+    pub(crate) const fn with_revisit(mut self) -> Self {
+        self.needs_revisit = true;
         self
     }
 
@@ -211,17 +215,17 @@ impl ReadResult {
         let mut read = PartitionRead::new(slot, self.high_watermark, self.log_start_offset)
             .with_error(self.error)
             .with_records(self.records);
-        if let Some(count) = self.aborted {
+        if let Some(count) = self.aborted_transactions {
             read = read.with_aborted_transactions(count);
         }
-        for (is_set, with) in [
-            (self.preferred, PartitionRead::with_preferred_replica as fn(_) -> _),
-            (self.diverging, PartitionRead::with_diverging_epoch),
-            (self.leader, PartitionRead::with_current_leader),
-            (self.revisit, PartitionRead::with_revisit),
+        for (is_set, setter) in [
+            (self.has_preferred_replica, PartitionRead::with_preferred_replica as fn(_) -> _),
+            (self.has_diverging_epoch, PartitionRead::with_diverging_epoch),
+            (self.has_current_leader, PartitionRead::with_current_leader),
+            (self.needs_revisit, PartitionRead::with_revisit),
         ] {
             if is_set {
-                read = with(read);
+                read = setter(read);
             }
         }
         read
@@ -324,7 +328,7 @@ impl Broker {
     }
 
     /// Returns the partitions that a context visits, that is, those that the broker has to read.
-    pub(crate) fn visited(&mut self, context: &FetchContext) -> Vec<String> {
+    pub(crate) fn partitions_to_read(&mut self, context: &FetchContext) -> Vec<String> {
         self.cache.visit(context).map(|it| label(it.topic, it.partition)).collect()
     }
 
@@ -335,18 +339,18 @@ impl Broker {
         context: &FetchContext,
         read: impl Fn(&str) -> ReadResult,
     ) -> Vec<(String, PartitionRead)> {
-        let (known, unknown): (Vec<_>, Vec<_>) =
+        let (resolved, unresolved): (Vec<_>, Vec<_>) =
             self.cache.visit(context).partition(|partition| partition.topic.is_some());
-        let known = known.into_iter().map(|it| {
+        let resolved = resolved.into_iter().map(|it| {
             let label = label(it.topic, it.partition);
             let read = read(&label).to_read(it.slot);
             (label, read)
         });
-        let unknown = unknown.into_iter().map(|it| {
+        let unresolved = unresolved.into_iter().map(|it| {
             let read = failed(ErrorCode::UnknownTopicId).to_read(it.slot);
             (label(None, it.partition), read)
         });
-        known.chain(unknown).collect()
+        resolved.chain(unresolved).collect()
     }
 
     pub(crate) fn finish(
@@ -399,7 +403,7 @@ impl Broker {
     }
 
     /// Opens a session with the request's partitions, all at high watermark 10. Returns its id.
-    pub(crate) fn open(&mut self, request: &Request) -> i32 {
+    pub(crate) fn open_session(&mut self, request: &Request) -> i32 {
         let response = self.serve(request, |_| at_hwm(10));
         assert_ne!(response.session_id, 0, "the cache has a free slot");
         response.session_id
@@ -417,17 +421,17 @@ impl Broker {
     }
 
     /// Returns the partitions of a session, in the session's order.
-    pub(crate) fn order(&self, id: i32) -> Vec<String> {
+    pub(crate) fn partition_order(&self, id: i32) -> Vec<String> {
         let partitions = self.session(id).partitions;
-        partitions.iter().map(state_label).collect()
+        partitions.iter().map(cached_partition_label).collect()
     }
 
     /// Returns the high watermark and log start offset that the session last reported for a
     /// partition.
-    pub(crate) fn reported(&self, id: i32, partition: &str) -> (i64, i64) {
+    pub(crate) fn reported_offsets(&self, id: i32, partition: &str) -> (i64, i64) {
         let partitions = self.session(id).partitions;
-        let found = partitions.iter().find(|it| state_label(it) == partition);
-        let reported = found.expect("it is in the session").reported;
+        let found = partitions.iter().find(|it| cached_partition_label(it) == partition);
+        let reported = found.expect("the partition is in the session").reported;
         (reported.high_watermark, reported.log_start_offset)
     }
 }
@@ -440,7 +444,7 @@ pub(crate) fn one_shard(slots: u32, eviction_ms: i64) -> CacheConfig {
         .expect("all in range")
 }
 
-fn state_label(state: &CachedPartition) -> String {
+fn cached_partition_label(state: &CachedPartition) -> String {
     label(state.topic.as_ref(), state.partition)
 }
 
@@ -457,7 +461,12 @@ pub(crate) fn broker(slots: u32, tracking: ChangeTracking) -> Broker {
 }
 
 /// Marks a partition as changed. Returns the ids of the affected sessions.
-pub(crate) fn mark(broker: &mut Broker, topic: Topic, partition: i32, change: Change) -> Vec<i32> {
+pub(crate) fn mark_changed(
+    broker: &mut Broker,
+    topic: Topic,
+    partition: i32,
+    change: Change,
+) -> Vec<i32> {
     let mut marked = Vec::new();
     let id = TopicId::from_u128(topic.id);
     broker.cache.mark(id, topic.name, partition, change, |it| marked.push(it.session_id));
@@ -469,12 +478,12 @@ pub(crate) fn superseded(id: i32) -> Response {
     session_error(ErrorCode::InvalidFetchSessionEpoch, id)
 }
 
-pub(crate) fn not_found() -> Response {
+pub(crate) fn session_not_found() -> Response {
     error_response(ErrorCode::FetchSessionIdNotFound)
 }
 
-/// Fetches until nothing is left to visit. Returns the next epoch.
-pub(crate) fn drain_marks(broker: &mut Broker, id: i32) -> i32 {
+/// Fetches until no partition is marked as changed. Returns the next session epoch.
+pub(crate) fn fetch_until_idle(broker: &mut Broker, id: i32) -> i32 {
     for _ in 0..2 {
         let session = broker.session(id);
         let request = fetch(id, session.epoch);

@@ -3,19 +3,19 @@
 //! principal.
 
 use crate::host::{
-    BAR, Broker, FOO, ReadResult, TRACKING_MODES, ZAR, at_hwm, failed, fetch, not_found, one_shard,
-    response_with, session_error, throttled,
+    BAR, Broker, FOO, ReadResult, TRACKING_MODES, ZAR, at_hwm, failed, fetch, one_shard,
+    response_with, session_error, session_not_found, throttled,
 };
 use kafka_coordination::fetch::{CacheConfig, ConfigError, ContextKind, FetchCache};
 use kafka_coordination::{ErrorCode, TopicId};
 
-fn at_most_three_partitions() -> Broker {
+fn broker_with_partition_limit_3() -> Broker {
     Broker::new(one_shard(10, 1000).with_session_partitions_max(3).unwrap())
 }
 
 #[test]
 fn an_oversized_session_is_not_created_but_its_fetch_succeeds() {
-    let mut broker = at_most_three_partitions();
+    let mut broker = broker_with_partition_limit_3();
     let response = broker.serve(&fetch(0, 0).with_first_partitions(FOO, 4), |_| at_hwm(10));
     assert_eq!(response, response_with(0, &["foo-0", "foo-1", "foo-2", "foo-3"]));
     assert_eq!(broker.cache.stats().refused, 1);
@@ -25,12 +25,12 @@ fn an_oversized_session_is_not_created_but_its_fetch_succeeds() {
 
 #[test]
 fn a_session_that_grows_too_big_is_removed_after_its_response() {
-    let mut broker = at_most_three_partitions();
-    let id = broker.open(&fetch(0, 0).with_first_partitions(FOO, 3));
+    let mut broker = broker_with_partition_limit_3();
+    let id = broker.open_session(&fetch(0, 0).with_first_partitions(FOO, 3));
     let context = broker.begin(&fetch(id, 1).with_partition(BAR, 0));
-    assert_eq!(broker.visited(&context), ["foo-0", "foo-1", "foo-2", "bar-0"]);
+    assert_eq!(broker.partitions_to_read(&context), ["foo-0", "foo-1", "foo-2", "bar-0"]);
     assert_eq!(broker.respond(context, |_| at_hwm(10)), response_with(id, &["bar-0"]));
-    assert_eq!(broker.serve(&fetch(id, 2), |_| at_hwm(10)), not_found());
+    assert_eq!(broker.serve(&fetch(id, 2), |_| at_hwm(10)), session_not_found());
     let stats = broker.cache.stats();
     assert_eq!((stats.over_limit, stats.partitions, stats.evictions()), (1, 0, 0));
 }
@@ -41,18 +41,18 @@ fn an_oversized_session_gets_its_response_whatever_the_limit_on_detached_session
     for tracking in TRACKING_MODES {
         let config = config.clone().with_change_tracking(tracking).with_detached_max(0, 0);
         let mut broker = Broker::new(config);
-        let id = broker.open(&fetch(0, 0).with_first_partitions(FOO, 3));
+        let id = broker.open_session(&fetch(0, 0).with_first_partitions(FOO, 3));
         let earlier = broker.begin(&fetch(id, 1));
         let context = broker.begin(&fetch(id, 2).with_partition(BAR, 0));
         assert_eq!(context.kind(), ContextKind::Incremental);
         assert_eq!((context.session_id(), context.partition_count()), (id, 4));
         let reads =
             broker.read(&context, |label| if label == "foo-1" { at_hwm(20) } else { at_hwm(10) });
-        let plain: Vec<_> = reads.iter().map(|(_, read)| *read).collect();
+        let unlabeled_reads: Vec<_> = reads.iter().map(|(_, read)| *read).collect();
         // The response has two of the four partitions, in two topics.
-        assert_eq!(broker.cache.response_size(&context, &plain), 4 + 12 + 2 * (18 + 37));
+        assert_eq!(broker.cache.response_size(&context, &unlabeled_reads), 4 + 12 + 2 * (18 + 37));
         let foo = TopicId::from_u128(FOO.id);
-        assert_eq!(broker.cache.slots(&context).find(foo, "", 1), Some(plain[1].slot()));
+        assert_eq!(broker.cache.slots(&context).find(foo, "", 1), Some(unlabeled_reads[1].slot()));
         assert_eq!(broker.finish(context, reads), response_with(id, &["foo-1", "bar-0"]));
         let session_error = session_error(ErrorCode::InvalidFetchSessionEpoch, id);
         assert_eq!(broker.respond(earlier, |_| at_hwm(10)), session_error);
@@ -61,25 +61,25 @@ fn an_oversized_session_gets_its_response_whatever_the_limit_on_detached_session
 
 #[test]
 fn the_last_fetch_of_an_oversized_session_may_be_throttled() {
-    let mut broker = at_most_three_partitions();
-    let id = broker.open(&fetch(0, 0).with_first_partitions(FOO, 3));
+    let mut broker = broker_with_partition_limit_3();
+    let id = broker.open_session(&fetch(0, 0).with_first_partitions(FOO, 3));
     let context = broker.begin(&fetch(id, 1).with_partition(BAR, 0));
     assert_eq!(broker.throttle(context, 7), throttled(id, 7));
-    assert_eq!(broker.serve(&fetch(id, 2), |_| at_hwm(10)), not_found());
+    assert_eq!(broker.serve(&fetch(id, 2), |_| at_hwm(10)), session_not_found());
 }
 
 #[test]
 fn a_session_at_its_partition_limit_may_replace_and_update_partitions() {
-    let mut broker = at_most_three_partitions();
-    let id = broker.open(&fetch(0, 0).with_first_partitions(FOO, 3));
-    let exchange = fetch(id, 1).with_partition(BAR, 0).with_forgotten(FOO, 0);
-    assert_eq!(broker.serve(&exchange, |_| at_hwm(10)), response_with(id, &["bar-0"]));
-    let alter = fetch(id, 2)
+    let mut broker = broker_with_partition_limit_3();
+    let id = broker.open_session(&fetch(0, 0).with_first_partitions(FOO, 3));
+    let replace_request = fetch(id, 1).with_partition(BAR, 0).with_forgotten(FOO, 0);
+    assert_eq!(broker.serve(&replace_request, |_| at_hwm(10)), response_with(id, &["bar-0"]));
+    let update_request = fetch(id, 2)
         .with_partition(FOO, 1)
         .with_partition(FOO, 2)
         .with_partition(BAR, 0)
         .with_partition(BAR, 0);
-    assert_eq!(broker.serve(&alter, |_| at_hwm(10)), response_with(id, &[]));
+    assert_eq!(broker.serve(&update_request, |_| at_hwm(10)), response_with(id, &[]));
     assert_eq!(broker.session(id).partitions.len(), 3);
 }
 
@@ -87,16 +87,17 @@ fn a_session_at_its_partition_limit_may_replace_and_update_partitions() {
 fn partitions_are_limited_over_all_sessions_and_shards() {
     let config = CacheConfig::default().with_cached_partitions_max(5);
     let mut broker = Broker::new(config);
-    let first = broker.open(&fetch(0, 0).with_first_partitions(FOO, 3));
+    let first = broker.open_session(&fetch(0, 0).with_first_partitions(FOO, 3));
     let second = broker.serve(&fetch(0, 0).with_first_partitions(BAR, 3), |_| at_hwm(10));
     assert_eq!(second, response_with(0, &["bar-0", "bar-1", "bar-2"]));
-    let second = broker.open(&fetch(0, 0).with_first_partitions(BAR, 2));
-    let growth = broker.serve(&fetch(first, 1).with_partition(ZAR, 0), |_| at_hwm(10));
-    assert_eq!(growth, response_with(first, &["zar-0"]));
-    assert_eq!(broker.serve(&fetch(first, 2), |_| at_hwm(10)), not_found());
+    let second = broker.open_session(&fetch(0, 0).with_first_partitions(BAR, 2));
+    let grow_response = broker.serve(&fetch(first, 1).with_partition(ZAR, 0), |_| at_hwm(10));
+    assert_eq!(grow_response, response_with(first, &["zar-0"]));
+    assert_eq!(broker.serve(&fetch(first, 2), |_| at_hwm(10)), session_not_found());
     assert_eq!(broker.session_ids(), [second]);
-    let growth = broker.serve(&fetch(second, 1).with_first_partitions(ZAR, 3), |_| at_hwm(10));
-    assert_eq!(growth.partitions.len(), 3, "the removal freed capacity");
+    let grow_response =
+        broker.serve(&fetch(second, 1).with_first_partitions(ZAR, 3), |_| at_hwm(10));
+    assert_eq!(grow_response.partitions.len(), 3, "the removal freed capacity");
     assert_eq!(broker.session_ids(), [second]);
     assert_eq!(broker.cache.stats().partitions, 5);
 }
@@ -104,11 +105,11 @@ fn partitions_are_limited_over_all_sessions_and_shards() {
 #[test]
 fn an_idle_session_is_not_removed_because_others_filled_the_cache() {
     let mut broker = Broker::new(one_shard(10, 1000).with_cached_partitions_max(4));
-    let first = broker.open(&fetch(0, 0).with_first_partitions(FOO, 2));
-    broker.open(&fetch(0, 0).with_first_partitions(BAR, 2));
+    let first = broker.open_session(&fetch(0, 0).with_first_partitions(FOO, 2));
+    broker.open_session(&fetch(0, 0).with_first_partitions(BAR, 2));
     assert_eq!(broker.serve(&fetch(first, 1), |_| at_hwm(10)), response_with(first, &[]));
-    let same = fetch(first, 2).with_partition(FOO, 1);
-    assert_eq!(broker.serve(&same, |_| at_hwm(10)), response_with(first, &[]));
+    let unchanged_request = fetch(first, 2).with_partition(FOO, 1);
+    assert_eq!(broker.serve(&unchanged_request, |_| at_hwm(10)), response_with(first, &[]));
 }
 
 #[test]
@@ -116,22 +117,22 @@ fn the_sessions_of_a_principal_are_limited() {
     let config = CacheConfig::default().with_principal_sessions_max(2);
     let mut broker = Broker::new(config);
     let request_of = |principal| fetch(0, 0).principal(principal).with_partition(FOO, 0);
-    let first = broker.open(&request_of(7));
-    broker.open(&request_of(7));
+    let first = broker.open_session(&request_of(7));
+    broker.open_session(&request_of(7));
     let third = broker.serve(&request_of(7), |_| at_hwm(10));
     assert_eq!(third, response_with(0, &["foo-0"]));
-    broker.open(&request_of(8));
+    broker.open_session(&request_of(8));
     // A principal at its limit may replace one of its sessions.
-    let exchanged =
+    let replacement =
         broker.serve(&fetch(first, 0).principal(7).with_partition(FOO, 0), |_| at_hwm(10));
-    assert_ne!(exchanged.session_id, 0);
+    assert_ne!(replacement.session_id, 0);
     assert_eq!(broker.cache.stats().sessions, 3);
     // A session counts against the principal that created it, whichever principal uses or closes
     // it.
-    let close = fetch(exchanged.session_id, -1).principal(8);
+    let close = fetch(replacement.session_id, -1).principal(8);
     let _ = broker.serve(&close, |_| at_hwm(10));
-    broker.open(&request_of(7));
-    broker.open(&request_of(8));
+    broker.open_session(&request_of(7));
+    broker.open_session(&request_of(8));
     assert_eq!(broker.serve(&request_of(8), |_| at_hwm(10)).session_id, 0);
 }
 
@@ -139,11 +140,11 @@ fn the_sessions_of_a_principal_are_limited() {
 fn a_principal_whose_session_was_evicted_may_have_another() {
     let mut broker = Broker::new(one_shard(1, 1000).with_principal_sessions_max(1));
     let request_of = |principal| fetch(0, 0).principal(principal).with_partition(FOO, 0);
-    broker.open(&request_of(7));
+    broker.open_session(&request_of(7));
     let evicting = broker.at_time(1001).serve(&request_of(8), |_| at_hwm(10));
     assert!(evicting.evicted.is_some());
-    let back = broker.at_time(2002).serve(&request_of(7), |_| at_hwm(10));
-    assert!(back.evicted.is_some());
+    let recreation = broker.at_time(2002).serve(&request_of(7), |_| at_hwm(10));
+    assert!(recreation.evicted.is_some());
     assert_eq!(broker.at_time(3003).serve(&request_of(7), |_| at_hwm(10)).session_id, 0);
 }
 
@@ -151,7 +152,7 @@ fn a_principal_whose_session_was_evicted_may_have_another() {
 fn memory_is_limited_over_all_sessions() {
     let bytes_with = |partitions| {
         let mut broker = Broker::with_one_shard(10, 1000);
-        broker.open(&fetch(0, 0).with_first_partitions(FOO, partitions));
+        broker.open_session(&fetch(0, 0).with_first_partitions(FOO, partitions));
         broker.cache.stats().bytes
     };
     assert!(
@@ -160,16 +161,17 @@ fn memory_is_limited_over_all_sessions() {
     );
     let config = one_shard(10, 1000).with_cached_bytes_max(bytes_with(100) + bytes_with(200));
     let mut broker = Broker::new(config.clone());
-    let first = broker.open(&fetch(0, 0).with_first_partitions(FOO, 100));
-    let second = broker.open(&fetch(0, 0).with_first_partitions(FOO, 200));
+    let first = broker.open_session(&fetch(0, 0).with_first_partitions(FOO, 100));
+    let second = broker.open_session(&fetch(0, 0).with_first_partitions(FOO, 200));
     let third = broker.serve(&fetch(0, 0).with_partition(BAR, 0), |_| at_hwm(10));
     assert_eq!(third, response_with(0, &["bar-0"]));
     let imported = FetchCache::import(config, &broker.cache.export());
     assert_eq!(imported.expect("an exported state is valid").stats().sessions, 2);
     // A request that grows a session over the limit gets its response, and ends the session.
-    let growth = broker.serve(&fetch(first, 1).with_first_partitions(BAR, 100), |_| at_hwm(10));
-    assert_eq!(growth.partitions.len(), 100);
-    assert_eq!(broker.serve(&fetch(first, 2), |_| at_hwm(10)), not_found());
+    let grow_response =
+        broker.serve(&fetch(first, 1).with_first_partitions(BAR, 100), |_| at_hwm(10));
+    assert_eq!(grow_response.partitions.len(), 100);
+    assert_eq!(broker.serve(&fetch(first, 2), |_| at_hwm(10)), session_not_found());
     assert_eq!(broker.session_ids(), [second]);
     broker.cache.close(second);
     assert_eq!(broker.cache.stats().bytes, 0);
@@ -177,36 +179,41 @@ fn memory_is_limited_over_all_sessions() {
 
 #[test]
 fn a_response_with_too_many_repeated_partitions_closes_its_session() {
-    let missing = failed(ErrorCode::UnknownTopicOrPartition);
-    let redirected = at_hwm(10).preferred();
+    let unknown_partition = failed(ErrorCode::UnknownTopicOrPartition);
+    let redirected = at_hwm(10).with_preferred_replica();
     for tracking in TRACKING_MODES {
-        for repeated in [missing, redirected] {
+        for repeated in [unknown_partition, redirected] {
             let config = one_shard(10, 1000).with_change_tracking(tracking);
             let mut broker = Broker::new(config.with_repeated_partitions_max(2));
-            let id = broker.open(&fetch(0, 0).with_first_partitions(FOO, 4));
+            let id = broker.open_session(&fetch(0, 0).with_first_partitions(FOO, 4));
             let mut serve = |epoch, result: &dyn Fn(&str) -> ReadResult| {
                 broker.cache.mark_all();
                 broker.serve(&fetch(id, epoch), result)
             };
             // A newly reported state does not count as repeated, even if it is an error.
-            let all = response_with(id, &["foo-0", "foo-1", "foo-2", "foo-3"]);
-            assert_eq!(serve(1, &|_| failed(ErrorCode::NotLeaderOrFollower)), all);
-            assert_eq!(serve(2, &|_| at_hwm(10)), all);
-            let few = |label: &str| if label < "foo-2" { repeated } else { at_hwm(10) };
+            let full_response = response_with(id, &["foo-0", "foo-1", "foo-2", "foo-3"]);
+            assert_eq!(serve(1, &|_| failed(ErrorCode::NotLeaderOrFollower)), full_response);
+            assert_eq!(serve(2, &|_| at_hwm(10)), full_response);
+            let two_repeated = |label: &str| if label < "foo-2" { repeated } else { at_hwm(10) };
             for epoch in 3..9 {
-                assert_eq!(serve(epoch, &few), response_with(id, &["foo-0", "foo-1"]));
+                assert_eq!(serve(epoch, &two_repeated), response_with(id, &["foo-0", "foo-1"]));
             }
             // The fourth partition has records, and does not count either.
-            let many = |label: &str| if label < "foo-3" { repeated } else { at_hwm(10).records(7) };
+            let three_repeated =
+                |label: &str| if label < "foo-3" { repeated } else { at_hwm(10).records(7) };
             let mut epoch = 9;
             if repeated.error == ErrorCode::UnknownTopicOrPartition {
-                assert_eq!(serve(epoch, &many), all, "the third is new");
+                assert_eq!(
+                    serve(epoch, &three_repeated),
+                    full_response,
+                    "the third partition's error is new"
+                );
                 epoch += 1;
             }
-            assert_eq!(serve(epoch, &many), all);
-            assert_eq!(serve(epoch + 1, &many), not_found());
+            assert_eq!(serve(epoch, &three_repeated), full_response);
+            assert_eq!(serve(epoch + 1, &three_repeated), session_not_found());
             assert_eq!(broker.cache.stats().over_limit, 1);
-            assert_ne!(broker.open(&fetch(0, 0).with_first_partitions(FOO, 4)), 0);
+            assert_ne!(broker.open_session(&fetch(0, 0).with_first_partitions(FOO, 4)), 0);
         }
     }
 }
@@ -215,9 +222,9 @@ fn a_response_with_too_many_repeated_partitions_closes_its_session() {
 fn the_default_limits_do_not_affect_ordinary_clients() {
     let mut broker = Broker::new(CacheConfig::default());
     // A follower of 20,000 partitions, and a thousand sessions of one principal.
-    broker.open(&fetch(0, 0).follower().with_first_partitions(FOO, 20_000));
+    broker.open_session(&fetch(0, 0).follower().with_first_partitions(FOO, 20_000));
     for _ in 1..1000 {
-        broker.open(&fetch(0, 0).with_first_partitions(BAR, 10));
+        broker.open_session(&fetch(0, 0).with_first_partitions(BAR, 10));
     }
     let stats = broker.cache.stats();
     assert_eq!((stats.sessions, stats.refused, stats.over_limit), (1000, 0, 0));

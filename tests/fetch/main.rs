@@ -6,7 +6,7 @@
 //! | `requests` | how a host passes in a request, and gets the topics of the response |
 //! | `decisions` | per-partition decisions, as pure functions |
 //! | `delayed` | delayed fetches that are dropped, late or superseded, or lose their session |
-//! | `marks` | change tracking: which partitions a fetch visits |
+//! | `change_tracking` | which partitions a fetch visits if the host marks those that change |
 //! | `shards` | evictions, and a cache for each shard |
 //! | `limits` | limits that Kafka does not have |
 //! | `state` | export and import |
@@ -24,7 +24,7 @@
     clippy::indexing_slicing,
     clippy::panic,
     clippy::unwrap_used,
-    reason = "what a test does not expect fails it"
+    reason = "a test fails by panicking"
 )]
 #![allow(
     clippy::cast_possible_truncation,
@@ -37,22 +37,22 @@
     clippy::std_instead_of_core,
     reason = "tests have the standard library"
 )]
-#![allow(clippy::struct_excessive_bools, reason = "a random plan has a switch for each choice")]
+#![allow(clippy::struct_excessive_bools, reason = "a random operation has a flag for each choice")]
 
 mod allocations;
+mod change_tracking;
 mod decisions;
 mod delayed;
 mod fetcher;
 mod host;
 mod limits;
-mod marks;
 mod model;
 mod properties;
 mod requests;
 #[path = "../support/seed.rs"]
 mod seed;
+#[cfg(feature = "serde")]
+#[path = "../support/serde_check.rs"]
+mod serde_check;
 mod shards;
 mod state;
-#[cfg(feature = "serde")]
-#[path = "../support/stored.rs"]
-mod stored;

@@ -1,6 +1,6 @@
 //! How a broker passes a request to the cache, and gets the topics of the response.
 
-use crate::host::{PARAMS, ScriptedRandom, at_hwm};
+use crate::host::{DEFAULT_FETCH_PARAMS, ScriptedRandom, at_hwm};
 use core::cell::Cell;
 use kafka_coordination::fetch::{
     CacheConfig, FetchCache, FetchMetadata, FetchRequest, FetcherKind, PartitionRead,
@@ -11,7 +11,7 @@ use kafka_coordination::{ErrorCode, Monotonic, TopicId, TopicName};
 const NOW: Monotonic = Monotonic::from_millis(0);
 
 const fn partition_request(partition: i32) -> PartitionRequest {
-    PartitionRequest { partition, params: PARAMS }
+    PartitionRequest { partition, params: DEFAULT_FETCH_PARAMS }
 }
 
 const fn id(number: u128) -> TopicId {
@@ -34,7 +34,7 @@ fn with_lists_groups_adjacent_partitions_by_topic() {
         (id(1), "a", partition_request(5)),
     ];
     let forgotten = [(id(3), "c", 8), (id(3), "c", 9)];
-    let seen = request.with_lists(list, forgotten, |request| {
+    let grouped_topics = request.with_lists(list, forgotten, |request| {
         assert_eq!((request.version, request.metadata), (13, FetchMetadata::new_incremental(7)));
         assert_eq!((request.fetcher, request.principal), (FetcherKind::Follower, 4));
         assert_eq!(request.profile, Profile { read_committed: true, host: 3 });
@@ -50,7 +50,7 @@ fn with_lists_groups_adjacent_partitions_by_topic() {
         |number, name: &str, partitions: &[i32]| (id(number), name.to_owned(), partitions.to_vec());
     let expected =
         [topic(1, "a", &[5, 2]), topic(2, "a", &[0]), topic(2, "b", &[1]), topic(1, "a", &[5])];
-    assert_eq!(seen, expected);
+    assert_eq!(grouped_topics, expected);
     request.with_lists([], [], |request| {
         assert!(request.topics.is_empty() && request.forgotten.is_empty());
     });
@@ -66,24 +66,24 @@ fn response_topics_groups_the_included_partitions_in_order() {
         let names = |_: TopicId| Some(TopicName::from("a"));
         let request = FetchRequest::new(version, FetchMetadata::LEGACY);
         let context = request.with_lists(partitions, [], |it| cache.begin(it, &names, NOW));
-        let (mut reads, mut found) = (Vec::new(), Vec::new());
+        let (mut reads, mut visited_partitions) = (Vec::new(), Vec::new());
         for it in cache.visit(&context) {
             reads.push(PartitionRead::new(it.slot, 1, 0));
-            found.push((it.topic_id, it.topic.cloned(), (it.topic_id, it.partition)));
+            visited_partitions.push((it.topic_id, it.topic.cloned(), (it.topic_id, it.partition)));
         }
         // A read that is not marked as included is omitted.
         let excluded = reads[0];
         cache.finish(context, &mut reads, &mut ScriptedRandom::default(), NOW);
         reads.push(excluded);
-        found.push((id(9), None, (id(9), 9)));
-        let response = response_topics(version, &reads, found.clone());
+        visited_partitions.push((id(9), None, (id(9), 9)));
+        let response = response_topics(version, &reads, visited_partitions.clone());
         assert_eq!(
             response.iter().map(|it| it.name.as_deref().unwrap()).collect::<Vec<_>>(),
             topics
         );
         let included_partitions: Vec<_> =
             response.into_iter().flat_map(|topic| topic.partitions).collect();
-        let all: Vec<_> = found.into_iter().map(|(.., it)| it).collect();
+        let all: Vec<_> = visited_partitions.into_iter().map(|(.., it)| it).collect();
         assert_eq!(included_partitions, all[..all.len() - 1]);
     }
 }
@@ -95,7 +95,7 @@ fn a_host_without_topic_ids_has_no_names_to_look_up() {
         let request = FetchRequest::new(version, FetchMetadata::INITIAL);
         let list = [(id(1), "foo", partition_request(0))];
         let context = request.with_lists(list, [], |request| cache.begin(request, &(), NOW));
-        let topic = cache.visit(&context).next().expect("one").topic.cloned();
+        let topic = cache.visit(&context).next().expect("one partition").topic.cloned();
         assert_eq!(topic.is_none(), error == ErrorCode::UnknownTopicId);
     }
 }
@@ -103,10 +103,10 @@ fn a_host_without_topic_ids_has_no_names_to_look_up() {
 #[test]
 fn a_name_is_looked_up_once_per_topic_and_only_while_unresolved() {
     let lookups = Cell::new(0);
-    let known = Cell::new(false);
+    let is_in_metadata = Cell::new(false);
     let names = |_: TopicId| {
         lookups.set(lookups.get() + 1);
-        known.get().then(|| TopicName::from("foo"))
+        is_in_metadata.get().then(|| TopicName::from("foo"))
     };
     let partitions: Vec<_> = (0..1000).map(partition_request).collect();
     let topics = [1, 2].map(|it| RequestTopic { id: id(it), name: "", partitions: &partitions });
@@ -121,9 +121,9 @@ fn a_name_is_looked_up_once_per_topic_and_only_while_unresolved() {
     let session = cache.finish(context, &mut reads, &mut ScriptedRandom::default(), NOW).session_id;
     drop(cache.begin(&request(session, 1, &[]), &names, NOW));
     assert_eq!(lookups.take(), 2, "both are unresolved");
-    known.set(true);
+    is_in_metadata.set(true);
     drop(cache.begin(&request(session, 2, &topics), &names, NOW));
-    assert_eq!(lookups.take(), 2, "they resolve; what the request lists is there already");
+    assert_eq!(lookups.take(), 2, "both resolve; the listed partitions are already cached");
     drop(cache.begin(&request(session, 3, &topics), &names, NOW));
     drop(cache.begin(&request(session, 4, &[]), &names, NOW));
     assert_eq!(lookups.take(), 0, "all are resolved");

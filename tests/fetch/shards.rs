@@ -9,35 +9,39 @@ use kafka_coordination::{ErrorCode, Monotonic};
 #[test]
 fn a_client_that_opens_a_session_on_every_poll_evicts_no_active_session() {
     let mut broker = Broker::with_one_shard(2, 120_000);
-    let good = broker.open(&fetch(0, 0).with_first_partitions(FOO, 10));
-    assert_eq!(good, 1);
+    let active_id = broker.open_session(&fetch(0, 0).with_first_partitions(FOO, 10));
+    assert_eq!(active_id, 1);
     let mut epoch = 0;
-    let mut touch = |broker: &mut Broker, now| {
+    let mut fetch_in_active_session = |broker: &mut Broker, now| {
         epoch += 1;
         assert_eq!(
-            broker.at_time(now).serve(&fetch(good, epoch), |_| at_hwm(10)),
-            response_with(good, &[])
+            broker.at_time(now).serve(&fetch(active_id, epoch), |_| at_hwm(10)),
+            response_with(active_id, &[])
         );
     };
-    let churn = |broker: &mut Broker, now| {
+    let open_new_session = |broker: &mut Broker, now| {
         let response =
             broker.at_time(now).serve(&fetch(0, 0).with_partition(BAR, 0), |_| at_hwm(10));
         assert_eq!(response.error, ErrorCode::None);
         assert_eq!(response.partitions, ["bar-0"], "the data is complete");
         response.session_id
     };
-    touch(&mut broker, 1000);
-    assert_eq!(churn(&mut broker, 1000), 2);
+    fetch_in_active_session(&mut broker, 1000);
+    assert_eq!(open_new_session(&mut broker, 1000), 2);
     for now in 2..=120 {
-        touch(&mut broker, now * 1000);
-        assert_eq!(churn(&mut broker, now * 1000), 0);
+        fetch_in_active_session(&mut broker, now * 1000);
+        assert_eq!(open_new_session(&mut broker, now * 1000), 0);
     }
-    touch(&mut broker, 120_500);
-    assert_eq!(churn(&mut broker, 121_000), 0, "session 2 is exactly 120,000 old");
-    assert_eq!(churn(&mut broker, 121_001), 3);
-    assert_eq!(broker.session_ids(), [good, 3]);
+    fetch_in_active_session(&mut broker, 120_500);
+    assert_eq!(
+        open_new_session(&mut broker, 121_000),
+        0,
+        "session 2 is idle for exactly 120,000 ms"
+    );
+    assert_eq!(open_new_session(&mut broker, 121_001), 3);
+    assert_eq!(broker.session_ids(), [active_id, 3]);
     assert_eq!(broker.cache.stats().evictions(), 1);
-    touch(&mut broker, 121_002);
+    fetch_in_active_session(&mut broker, 121_002);
 }
 
 /// A cache that was full maintains its eviction order until it is half empty, and rebuilds the
@@ -45,30 +49,31 @@ fn a_client_that_opens_a_session_on_every_poll_evicts_no_active_session() {
 #[test]
 fn a_cache_that_fills_up_again_evicts_the_stalest_session() {
     let mut broker = Broker::with_one_shard(6, 100);
-    let mut open = |now| broker.at_time(now).open(&fetch(0, 0).with_partition(FOO, 0));
+    let mut open = |now| broker.at_time(now).open_session(&fetch(0, 0).with_partition(FOO, 0));
     let first: Vec<i32> = (0..6).map(&mut open).collect();
     let seventh = open(101);
     assert!(!broker.session_ids().contains(&first[0]));
     for &id in &first[1..5] {
         broker.cache.close(id);
     }
-    let mut open = |now| broker.at_time(now).open(&fetch(0, 0).with_partition(FOO, 0));
+    let mut open = |now| broker.at_time(now).open_session(&fetch(0, 0).with_partition(FOO, 0));
     let next: Vec<i32> = (110..114).map(&mut open).collect();
     let _ = open(150);
     let live = broker.session_ids();
-    assert!(!live.contains(&first[5]), "it was idle for longest");
+    assert!(!live.contains(&first[5]), "the least recently used session");
     assert!(live.contains(&seventh) && next.iter().all(|id| live.contains(id)));
 }
 
 #[test]
 fn single_shard_caches_with_a_router_equal_one_sharded_cache() {
     let config = CacheConfig::default().with_slots(16).unwrap().with_first_shard(5);
-    let mut whole = Broker::new(config.clone());
+    let mut sharded_broker = Broker::new(config.clone());
     let mut router = ShardRouter::of_config(&config);
     let mut shards: Vec<Broker> = (0..8)
         .map(|shard| {
             let mut broker = Broker::new(config.clone());
-            broker.cache = FetchCache::of_shard(config.clone(), shard).expect("one of eight");
+            broker.cache =
+                FetchCache::of_shard(config.clone(), shard).expect("a valid shard index");
             broker
         })
         .collect();
@@ -77,11 +82,11 @@ fn single_shard_caches_with_a_router_equal_one_sharded_cache() {
     for round in 0..30 {
         // A new session, whose request may close an old one. All brokers get the same random value.
         let old = ids.get(round / 2).copied().unwrap_or(0);
-        for broker in shards.iter_mut().chain([&mut whole]) {
+        for broker in shards.iter_mut().chain([&mut sharded_broker]) {
             broker.random.scripted = [7 + u32::try_from(round).unwrap()].into();
         }
         let request = fetch(old, 0).with_partition(FOO, 0);
-        let expected = whole.serve(&request, |_| at_hwm(10));
+        let expected = sharded_broker.serve(&request, |_| at_hwm(10));
         if let Some(shard) = router.shard_of(old) {
             shards[shard].cache.close(old);
         }
@@ -91,12 +96,12 @@ fn single_shard_caches_with_a_router_equal_one_sharded_cache() {
         // Then an incremental request for one of the sessions.
         let id = ids[round * 5 % ids.len()];
         let request = fetch(id, 1).with_partition(BAR, 0);
-        let expected = whole.serve(&request, |_| at_hwm(10));
+        let expected = sharded_broker.serve(&request, |_| at_hwm(10));
         let shard = router.shard_of(id).unwrap_or(0);
         assert_eq!(shards[shard].serve(&request, |_| at_hwm(10)), expected, "{round}");
     }
     let live: Vec<i32> = shards.iter().flat_map(Broker::session_ids).collect();
-    assert_eq!(live, whole.session_ids());
+    assert_eq!(live, sharded_broker.session_ids());
     assert!(!live.is_empty());
 }
 
@@ -104,10 +109,11 @@ fn single_shard_caches_with_a_router_equal_one_sharded_cache() {
 fn the_state_of_a_shard_is_imported_only_into_that_shard() {
     let config = CacheConfig::default().with_first_shard(3);
     let mut broker = Broker::new(config.clone());
-    broker.cache = FetchCache::of_shard(config.clone(), 3).expect("one of eight");
-    let session_id = broker.open(&fetch(0, 0).with_partition(FOO, 0));
+    broker.cache = FetchCache::of_shard(config.clone(), 3).expect("a valid shard index");
+    let session_id = broker.open_session(&fetch(0, 0).with_partition(FOO, 0));
     let state = broker.cache.export();
-    let imported = FetchCache::import_shard(config.clone(), 3, &state).expect("its own state");
+    let imported =
+        FetchCache::import_shard(config.clone(), 3, &state).expect("the shard's own state");
     assert_eq!(imported.export(), state);
     for other in [2, 4] {
         let error = FetchCache::import_shard(config.clone(), other, &state).unwrap_err();
@@ -123,7 +129,7 @@ fn the_state_of_a_shard_is_imported_only_into_that_shard() {
 #[test]
 fn the_host_gets_the_evicted_session_and_the_reason() {
     let mut broker = Broker::with_one_shard(1, 1000);
-    let first = broker.open(&fetch(0, 0).principal(7).with_partition(FOO, 0));
+    let first = broker.open_session(&fetch(0, 0).principal(7).with_partition(FOO, 0));
     let mut create = |now: i64, request| {
         let context = broker.at_time(now).begin(&request);
         let mut reads = Vec::new();
@@ -132,11 +138,11 @@ fn the_host_gets_the_evicted_session_and_the_reason() {
         cache.finish(context, &mut reads, random, now)
     };
     let response = create(1001, fetch(0, 0).principal(8));
-    let evicted = response.evicted.expect("one slot");
+    let evicted = response.evicted.expect("the cache has only one slot");
     assert_eq!((evicted.session_id, evicted.principal), (first, 7));
     assert_eq!(evicted.reason, EvictionReason::Stale);
     let response = create(1002, fetch(0, 0).follower());
-    let evicted = response.evicted.expect("a follower's");
+    let evicted = response.evicted.expect("a follower evicts a consumer's session");
     assert_eq!(evicted.principal, 8);
     assert_eq!(evicted.reason, EvictionReason::Unprivileged);
     let response = create(1003, fetch(0, 0).with_partition(BAR, 0));

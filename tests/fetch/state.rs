@@ -19,8 +19,9 @@ use std::collections::BTreeMap;
 fn valid_state() -> (CacheConfig, CacheState) {
     let config = one_shard(2, 1000);
     let mut broker = Broker::new(config.clone());
-    broker.open(&fetch(0, 0).principal(7).with_first_partitions(FOO, 2));
-    broker.open(&fetch(0, 0).principal(7).by_name().with_first_partitions(BAR, 2));
+    broker.open_session(&fetch(0, 0).principal(7).with_first_partitions(FOO, 2));
+    broker
+        .open_session(&fetch(0, 0).principal(7).without_topic_ids().with_first_partitions(BAR, 2));
     (config, broker.cache.export())
 }
 
@@ -29,7 +30,7 @@ fn import_error(corrupt: impl FnOnce(CacheConfig, &mut CacheState) -> CacheConfi
     let (config, mut state) = valid_state();
     assert!(FetchCache::import(config.clone(), &state).is_ok());
     let config = corrupt(config, &mut state);
-    let error = FetchCache::import(config, &state).expect_err("it is broken");
+    let error = FetchCache::import(config, &state).expect_err("the state is invalid");
     assert!(!error.to_string().is_empty());
     error
 }
@@ -125,7 +126,7 @@ fn a_state_at_the_limit_is_imported() {
         .unwrap()
         .with_cached_partitions_max(4)
         .with_principal_sessions_max(2);
-    let cache = FetchCache::import(config, &state).expect("it fits");
+    let cache = FetchCache::import(config, &state).expect("the state is within the limits");
     assert_eq!(cache.export(), state);
     assert_eq!(cache.stats().partitions, 4);
 }
@@ -135,7 +136,7 @@ fn imported_sessions_count_against_the_limits() {
     let (config, state) = valid_state();
     let config = config.with_slots(9).unwrap().with_principal_sessions_max(2);
     let mut broker = Broker::new(config.clone());
-    broker.cache = FetchCache::import(config, &state).expect("it fits");
+    broker.cache = FetchCache::import(config, &state).expect("the state is within the limits");
     let one_more = fetch(0, 0).principal(7).with_partition(FOO, 0);
     assert_eq!(broker.serve(&one_more, |_| at_hwm(10)).session_id, 0);
     let close = fetch(1, -1);
@@ -146,33 +147,33 @@ fn imported_sessions_count_against_the_limits() {
 /// Replaces the cache by an import of its own export.
 fn export_and_import(broker: &mut Broker, config: &CacheConfig) {
     let state = broker.cache.export();
-    broker.cache = FetchCache::import(config.clone(), &state).expect("it is valid");
+    broker.cache = FetchCache::import(config.clone(), &state).expect("an exported state is valid");
     assert_eq!(broker.cache.export(), state);
 }
 
 /// A random request, valid or invalid, for one of a few sessions.
 fn any_request(random: &mut Pcg32, broker: &Broker) -> Request {
-    let mut below = |bound: u32| random.next_u32() % bound;
-    let id = below(5) as i32;
+    let mut random_below = |bound: u32| random.next_u32() % bound;
+    let id = random_below(5) as i32;
     let epochs: Vec<i32> =
         broker.cache.export().sessions.iter().filter(|it| it.id == id).map(|it| it.epoch).collect();
-    let epoch = match below(8) {
+    let epoch = match random_below(8) {
         0 => -1,
         1 | 2 => 0,
         3 => 9,
         _ => epochs.first().copied().unwrap_or(1),
     };
     let mut request = fetch(id, epoch);
-    if below(3) == 0 {
-        request = request.by_name();
+    if random_below(3) == 0 {
+        request = request.without_topic_ids();
     }
-    if below(3) == 0 {
+    if random_below(3) == 0 {
         request = request.follower();
     }
-    for _ in 0..below(4) {
-        let topic = [FOO, BAR, ZAR][below(3) as usize];
-        let partition = below(3) as i32;
-        request = match below(3) {
+    for _ in 0..random_below(4) {
+        let topic = [FOO, BAR, ZAR][random_below(3) as usize];
+        let partition = random_below(3) as i32;
+        request = match random_below(3) {
             0 => request.with_forgotten(topic, partition),
             _ => request.with_partition(topic, partition),
         };
@@ -180,20 +181,21 @@ fn any_request(random: &mut Pcg32, broker: &Broker) -> Request {
     request
 }
 
-fn read_result(versions: &Versions, label: &str) -> ReadResult {
+fn read_result(change_counts: &ChangeCounts, label: &str) -> ReadResult {
     let (topic, partition) = label.rsplit_once('-').expect("a label");
     let partition: i32 = partition.parse().expect("a number");
-    let is_match = |&(&at, _): &(&(&str, i32), &u32)| at == (topic, partition);
-    let version = versions.iter().find(is_match).map_or(0, |(_, &version)| version);
-    match version % 5 {
+    let is_match = |&(&key, _): &(&(&str, i32), &u32)| key == (topic, partition);
+    let change_count =
+        change_counts.iter().find(is_match).map_or(0, |(_, &change_count)| change_count);
+    match change_count % 5 {
         1 => at_hwm(10).records(5),
         3 => failed(ErrorCode::NotLeaderOrFollower),
-        _ => at_hwm(10 + i64::from(version)),
+        _ => at_hwm(10 + i64::from(change_count)),
     }
 }
 
 /// How often each partition has changed: its reads depend on nothing else.
-type Versions = BTreeMap<(&'static str, i32), u32>;
+type ChangeCounts = BTreeMap<(&'static str, i32), u32>;
 
 #[test]
 fn an_export_and_import_in_the_middle_changes_no_response() {
@@ -202,18 +204,18 @@ fn an_export_and_import_in_the_middle_changes_no_response() {
             let config = one_shard(3, 50).with_change_tracking(tracking);
             let mut random = Pcg32::new(seed, 1);
             let mut brokers = [Broker::new(config.clone()), Broker::new(config.clone())];
-            let mut versions = Versions::new();
+            let mut change_counts = ChangeCounts::new();
             for step in 0..60 {
                 let request = any_request(&mut random, &brokers[0]);
-                let pause = i64::from(random.next_u32() % 40);
+                let elapsed_ms = i64::from(random.next_u32() % 40);
                 let is_bar_in_metadata = !random.next_u32().is_multiple_of(4);
                 let is_throttled = random.next_u32().is_multiple_of(8);
                 let changed = [FOO, BAR, ZAR][random.next_u32() as usize % 3];
                 let partition = random.next_u32() as i32 % 3;
-                *versions.entry((changed.name, partition)).or_default() += 1;
+                *change_counts.entry((changed.name, partition)).or_default() += 1;
                 export_and_import(&mut brokers[1], &config);
                 let responses = brokers.each_mut().map(|broker| {
-                    broker.now += pause;
+                    broker.now += elapsed_ms;
                     broker.names.remove(&BAR.id);
                     if is_bar_in_metadata {
                         broker.add_topic(BAR);
@@ -225,7 +227,7 @@ fn an_export_and_import_in_the_middle_changes_no_response() {
                     if is_throttled {
                         return broker.throttle(context, 10);
                     }
-                    broker.respond(context, |label| read_result(&versions, label))
+                    broker.respond(context, |label| read_result(&change_counts, label))
                 });
                 assert_eq!(responses[0], responses[1], "seed {seed}, step {step}");
             }
@@ -236,16 +238,17 @@ fn an_export_and_import_in_the_middle_changes_no_response() {
 #[test]
 fn a_state_moves_between_caches_with_and_without_change_tracking() {
     let mut broker = Broker::with_one_shard(2, 1000);
-    let id = broker.open(&fetch(0, 0).with_first_partitions(FOO, 2));
+    let id = broker.open_session(&fetch(0, 0).with_first_partitions(FOO, 2));
     let tracking = one_shard(2, 1000).with_change_tracking(ChangeTracking::On);
     export_and_import(&mut broker, &tracking);
     // The cache does not know of changes before the import, so it visits all partitions.
     let response = broker.serve(&fetch(id, 1), |_| at_hwm(20));
     assert_eq!(response, response_with(id, &["foo-0", "foo-1"]));
     let context = broker.begin(&fetch(id, 2));
-    assert!(broker.visited(&context).is_empty());
+    assert!(broker.partitions_to_read(&context).is_empty());
     let state = broker.cache.export();
-    broker.cache = FetchCache::import(one_shard(2, 1000), &state).expect("it is valid");
+    broker.cache =
+        FetchCache::import(one_shard(2, 1000), &state).expect("an exported state is valid");
     let response = broker.serve(&fetch(id, 3), |_| at_hwm(30));
     assert_eq!(response, response_with(id, &["foo-0", "foo-1"]));
 }
@@ -258,10 +261,10 @@ fn the_serde_format_of_the_exported_state_is_stable() {
     (by_id.asked_by, by_id.quiet_at) = (FetcherKind::Follower, Some(Monotonic::from_millis(-5)));
     by_id.partitions[1].topic = None;
     by_name.partitions[0].params.leader_epoch = Some(4);
-    crate::stored::assert_serde_format(&state, include_str!("exported.json"));
+    crate::serde_check::assert_serde_format(&state, include_str!("exported.json"));
 
-    let broken = include_str!("exported.json").replacen("\"epoch\": 1", "\"epoch\": 0", 1);
-    let broken: CacheState = serde_json::from_str(&broken).unwrap();
-    let error = FetchCache::import(config, &broken).expect_err("epoch 0 is invalid");
+    let invalid_state = include_str!("exported.json").replacen("\"epoch\": 1", "\"epoch\": 0", 1);
+    let invalid_state: CacheState = serde_json::from_str(&invalid_state).unwrap();
+    let error = FetchCache::import(config, &invalid_state).expect_err("epoch 0 is invalid");
     assert_eq!(error, StateError::Epoch { session_id: 1, epoch: 0 });
 }

@@ -1,4 +1,5 @@
-//! Checks the assignors on random groups, against invariants GA-1 to GA-11 and a reference model.
+//! Checks the assignors on random groups, against a reference model and against invariants. A test
+//! named `ga_N_...` states and checks assignor invariant number N.
 
 mod model;
 
@@ -32,15 +33,15 @@ struct Group {
 }
 
 impl Group {
-    /// Creates one member for each subscription in `lists`, with no assignment. `partitions` is the
-    /// partition count of every topic.
-    fn new(subscriptions: Subscriptions, partitions: u32, lists: Vec<Vec<u32>>) -> Self {
-        let topics = (0..=*lists.iter().flatten().max().unwrap()).map(|topic| TopicSpec {
+    /// Creates one member for each subscription in `topic_lists`, with no assignment. `partitions`
+    /// is the partition count of every topic.
+    fn new(subscriptions: Subscriptions, partitions: u32, topic_lists: Vec<Vec<u32>>) -> Self {
+        let topics = (0..=*topic_lists.iter().flatten().max().unwrap()).map(|topic| TopicSpec {
             id: TopicId::from_u128(topic.into()),
             partitions: Some(partitions),
         });
         let topics = topics.collect();
-        let members = lists.into_iter().map(|topics| Member { topics, ..Member::default() });
+        let members = topic_lists.into_iter().map(|topics| Member { topics, ..Member::default() });
         Self { topics, members: members.collect(), subscriptions }
     }
 
@@ -119,7 +120,7 @@ impl Group {
     }
 
     /// Shuffles the topics of the group, and the topics and partitions of each member.
-    fn shuffle_topics(&mut self, rng: &mut Generator) {
+    fn shuffle_topics(&mut self, rng: &mut GroupGenerator) {
         let before = self.topics.clone();
         rng.shuffle(&mut self.topics);
         for member in &mut self.members {
@@ -139,24 +140,25 @@ fn partitions_of(assignment: &MemberPartitions, topic: u32) -> Vec<i32> {
 }
 
 #[derive(Debug)]
-struct Generator(Pcg64);
+struct GroupGenerator(Pcg64);
 
-impl Generator {
-    fn below(&mut self, bound: usize) -> usize {
+impl GroupGenerator {
+    fn next_below(&mut self, bound: usize) -> usize {
         self.0.next_u32() as usize % bound
     }
 
     fn pick<T: Clone>(&mut self, items: &[T]) -> T {
-        items[self.below(items.len())].clone()
+        items[self.next_below(items.len())].clone()
     }
 
     fn shuffle<T>(&mut self, items: &mut [T]) {
         for last in 1..items.len() {
-            items.swap(last, self.below(last + 1));
+            items.swap(last, self.next_below(last + 1));
         }
     }
 
-    /// A distinct name for each index. UTF-8 and UTF-16 order the letters differently.
+    /// Returns a distinct name for each index. UTF-8 and UTF-16 sort its first character
+    /// differently.
     fn name(&mut self, index: usize) -> String {
         format!("{}{index}", self.pick(&['a', 'b', '\u{ffff}', '\u{10000}']))
     }
@@ -168,45 +170,46 @@ impl Generator {
     }
 
     /// Returns a random subset of the topic indexes, in random order.
-    fn list(&mut self, topics: usize) -> Vec<u32> {
-        let mut list: Vec<u32> = (0..topics as u32).collect();
-        self.shuffle(&mut list);
-        list.truncate(self.below(topics + 2));
-        list
+    fn subscribed_topics(&mut self, topics: usize) -> Vec<u32> {
+        let mut subscribed_topics: Vec<u32> = (0..topics as u32).collect();
+        self.shuffle(&mut subscribed_topics);
+        subscribed_topics.truncate(self.next_below(topics + 2));
+        subscribed_topics
     }
 
     fn group(&mut self, subscriptions: Subscriptions) -> Group {
         let max_members = self.pick(&[3, 8, 20, 200]);
-        let (members, topics) = (1 + self.below(max_members), 1 + self.below(7));
+        let (members, topics) = (1 + self.next_below(max_members), 1 + self.next_below(7));
         // Topics often have equal partition counts, which exercises the tie-breakers of the topic
         // order.
-        let counts = [self.below(4), self.below(40), self.below(members + 10)];
+        let counts = [self.next_below(4), self.next_below(40), self.next_below(members + 10)];
         let specs = (0..topics).map(|index| TopicSpec {
             id: self.topic_id(index),
             partitions: Some(self.pick(&counts) as u32),
         });
         let mut group = Group { topics: specs.collect(), members: Vec::new(), subscriptions };
-        let (mut list, run) = (self.list(topics), self.pick(&[1, 1, members.div_ceil(3)]));
+        let (mut subscribed_topics, members_per_subscription) =
+            (self.subscribed_topics(topics), self.pick(&[1, 1, members.div_ceil(3)]));
         for index in 0..members {
-            if subscriptions == Mixed && index % run == 0 {
-                list = self.list(topics);
+            if subscriptions == Mixed && index % members_per_subscription == 0 {
+                subscribed_topics = self.subscribed_topics(topics);
             }
-            let instance_id = (self.below(3) == 0).then(|| self.name(index));
+            let instance_id = (self.next_below(3) == 0).then(|| self.name(index));
             group.members.push(Member {
                 id: self.name(index),
                 instance_id,
-                topics: list.clone(),
+                topics: subscribed_topics.clone(),
                 owned: Vec::new(),
             });
         }
         // In some groups all topics have the same ratio of partitions to subscribers.
-        if subscriptions == Mixed && self.below(4) == 0 {
+        if subscriptions == Mixed && self.next_below(4) == 0 {
             for topic in group.subscribed() {
                 let subscribers = group.subscribers(topic).len() as u32;
                 group.topics[topic as usize].partitions = Some(subscribers);
             }
         }
-        match self.below(5) {
+        match self.next_below(5) {
             0 => {}
             1 | 2 => self.assign_and_change(&mut group),
             _ => self.assign_randomly(&mut group),
@@ -218,10 +221,10 @@ impl Generator {
     fn assign_and_change(&mut self, group: &mut Group) {
         let new = group.members.pop().unwrap();
         group.set_owned(model::uniform(group).assignments);
-        if !group.members.is_empty() && self.below(2) == 0 {
-            group.members.remove(self.below(group.members.len()));
+        if !group.members.is_empty() && self.next_below(2) == 0 {
+            group.members.remove(self.next_below(group.members.len()));
         }
-        group.members.insert(self.below(group.members.len() + 1), new);
+        group.members.insert(self.next_below(group.members.len() + 1), new);
     }
 
     /// Gives members random partitions, including duplicates, partitions of unsubscribed topics,
@@ -236,7 +239,7 @@ impl Generator {
         self.shuffle(&mut all);
         let mut owners: Vec<usize> = (0..group.members.len()).collect();
         self.shuffle(&mut owners);
-        owners.truncate(1 + self.below(owners.len()));
+        owners.truncate(1 + self.next_below(owners.len()));
         for partition in all {
             for _ in 0..self.pick(&[0, 1, 1, 1, 2]) {
                 group.members[self.pick(&owners)].owned.push(partition);
@@ -245,8 +248,8 @@ impl Generator {
     }
 }
 
-fn generator() -> impl Strategy<Value = Generator> {
-    any::<u128>().no_shrink().prop_map(|seed| Generator(Pcg64::new(seed, 0)))
+fn generator() -> impl Strategy<Value = GroupGenerator> {
+    any::<u128>().no_shrink().prop_map(|seed| GroupGenerator(Pcg64::new(seed, 0)))
 }
 
 fn groups(subscriptions: Subscriptions) -> impl Strategy<Value = Group> {
@@ -279,9 +282,9 @@ proptest! {
         mut rng in generator(),
     ) {
         let before = ASSIGNORS.map(|assignor| group.assign(assignor));
-        let deleted = rng.below(group.topics.len());
+        let deleted = rng.next_below(group.topics.len());
         group.topics[deleted].partitions = None;
-        group.topics.truncate(group.topics.len() - rng.below(2));
+        group.topics.truncate(group.topics.len() - rng.next_below(2));
         let mut subscriptions = group.members.iter().flat_map(|member| &member.topics);
         let missing = subscriptions.find_map(|&topic| match group.topics.get(topic as usize) {
             Some(spec) => spec.partitions.is_none().then_some(spec.id),
@@ -294,8 +297,8 @@ proptest! {
     }
 
     #[test]
-    fn ga_1_each_partition_goes_to_one_subscriber(mut group in all_groups(), repeats: bool) {
-        if repeats {
+    fn ga_1_each_partition_goes_to_one_subscriber(mut group in all_groups(), has_duplicate_topics: bool) {
+        if has_duplicate_topics {
             group.members[0].topics.extend_from_within(..);
         }
         for assignments in [group.uniform(), group.range()] {
@@ -319,12 +322,12 @@ proptest! {
         let (partitions, members) = (group.all_partitions().len(), group.members.len());
         let (min_quota, extra) = (partitions / members, partitions % members);
         let (owned, _) = model::owned_and_unassigned(&group);
-        let within: usize = owned.iter().map(|assignment| assignment.len().min(min_quota)).sum();
-        let above = owned.iter().filter(|assignment| assignment.len() > min_quota).count();
+        let kept_within_quota: usize = owned.iter().map(|assignment| assignment.len().min(min_quota)).sum();
+        let members_above_quota = owned.iter().filter(|assignment| assignment.len() > min_quota).count();
         let kept = owned.iter().zip(group.uniform()).map(|(before, now)| {
             before.iter().filter(|partition| now.contains(partition)).count()
         });
-        prop_assert_eq!(kept.sum::<usize>(), within + above.min(extra));
+        prop_assert_eq!(kept.sum::<usize>(), kept_within_quota + members_above_quota.min(extra));
     }
 
     #[test]
@@ -405,7 +408,7 @@ proptest! {
         let before = group.uniform();
         for (index, member) in group.members.iter_mut().rev().enumerate() {
             member.id = rng.name(index);
-            member.instance_id = (rng.below(2) == 0).then(|| rng.name(index));
+            member.instance_id = (rng.next_below(2) == 0).then(|| rng.name(index));
         }
         prop_assert_eq!(group.uniform(), before);
     }
@@ -432,9 +435,9 @@ fn assert_memory_is_bounded(group: &Group) {
 
 /// Each member shares a topic with the next. The first member is also the only subscriber of topic
 /// 0, and owns all partitions of both its topics.
-fn chain(members: u32, partitions: u32) -> Group {
-    let lists = (0..members).map(|index| vec![index, index + 1]);
-    let mut group = Group::new(Mixed, partitions, lists.collect());
+fn group_with_chained_subscriptions(members: u32, partitions: u32) -> Group {
+    let topic_lists = (0..members).map(|index| vec![index, index + 1]);
+    let mut group = Group::new(Mixed, partitions, topic_lists.collect());
     group.members[0].owned = [group.partitions(0), group.partitions(1)].concat();
     group
 }
@@ -442,12 +445,12 @@ fn chain(members: u32, partitions: u32) -> Group {
 /// One bit for each pair of member and topic would already exceed the memory bound here.
 #[test]
 fn ga_11_memory_does_not_grow_with_members_times_topics() {
-    assert_memory_is_bounded(&chain(20_000, 3));
+    assert_memory_is_bounded(&group_with_chained_subscriptions(20_000, 3));
 }
 
 #[test]
 fn ga_11_balancing_ends_after_sixteen_rounds() {
-    let group = chain(25, 500);
+    let group = group_with_chained_subscriptions(25, 500);
     let expected = model::uniform(&group);
     assert!(!expected.has_converged);
     assert_eq!(group.uniform(), expected.assignments);

@@ -30,7 +30,7 @@ impl Coordinator {
             groups: BTreeMap::new(),
             now: 1_000,
         };
-        coordinator.change(|delta| {
+        coordinator.apply_delta(|delta| {
             for (broker, rack) in (1..).zip(RACKS) {
                 delta.register_broker(broker, Some(rack));
             }
@@ -41,14 +41,14 @@ impl Coordinator {
     /// Like `new`, with the topic "orders", whose three partitions have two replicas each.
     pub(crate) fn with_orders() -> Self {
         let mut coordinator = Self::new();
-        coordinator.create(ORDERS, "orders", &[&[1, 2], &[2, 3], &[3, 1]]);
+        coordinator.create_topic(ORDERS, "orders", &[&[1, 2], &[2, 3], &[3, 1]]);
         coordinator
     }
 
     /// Applies a metadata delta. Returns the sorted ids of the groups that must refresh.
-    pub(crate) fn change(&mut self, describe: impl FnOnce(&mut ImageDelta)) -> Vec<String> {
+    pub(crate) fn apply_delta(&mut self, build_delta: impl FnOnce(&mut ImageDelta)) -> Vec<String> {
         let mut delta = ImageDelta::new(self.image.offset() + 1);
-        describe(&mut delta);
+        build_delta(&mut delta);
         let changes = self.image.apply(&delta).unwrap();
         let groups = self.subscriptions.on_image_changes(&changes, &self.image);
         let mut groups: Vec<String> = groups.map(String::from).collect();
@@ -61,8 +61,13 @@ impl Coordinator {
         groups
     }
 
-    pub(crate) fn create(&mut self, id: TopicId, name: &str, replicas: &[&[i32]]) -> Vec<String> {
-        self.change(|delta| {
+    pub(crate) fn create_topic(
+        &mut self,
+        id: TopicId,
+        name: &str,
+        replicas: &[&[i32]],
+    ) -> Vec<String> {
+        self.apply_delta(|delta| {
             delta.create_topic(id, name);
             for (partition, replicas) in (0..).zip(replicas) {
                 delta.add_partition(id, partition, replicas);
@@ -87,7 +92,7 @@ impl Coordinator {
     }
 
     /// Adds a group that is new, or loaded from the log.
-    pub(crate) fn load(&mut self, group: &str, epoch: i32, hash: i64, topics: &[&str]) {
+    pub(crate) fn load_group(&mut self, group: &str, epoch: i32, hash: i64, topics: &[&str]) {
         let metadata = GroupMetadata::new(epoch, MetadataHash::from_i64(hash));
         self.groups.insert(group.into(), metadata);
         self.subscriptions.subscribe(group, topics);
@@ -117,13 +122,13 @@ impl Coordinator {
         is_bump
     }
 
-    pub(crate) fn decide(&mut self, group: &str, change: GroupChange) -> GroupUpdate {
+    pub(crate) fn decide_refresh(&mut self, group: &str, change: GroupChange) -> GroupUpdate {
         let hash = self.subscriptions.metadata_hash(group, &self.image);
         self.groups[group].decide_refresh(hash, change, self.now()).unwrap()
     }
 
     fn refresh(&mut self, group: &str, change: GroupChange) -> GroupUpdate {
-        let update = self.decide(group, change);
+        let update = self.decide_refresh(group, change);
         let metadata = self.groups.get_mut(group).unwrap();
         metadata.commit(update).unwrap();
         update

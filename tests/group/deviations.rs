@@ -11,8 +11,8 @@ const NOW: Monotonic = Monotonic::from_millis(1_000);
 /// Kafka misses the change and keeps the hash of the old racks, even across periodic refreshes.
 #[test]
 fn a_rack_change_alone_bumps_the_epoch() {
-    let mut it = Coordinator::with_orders();
-    it.subscribe("g", &["orders"]);
+    let mut coordinator = Coordinator::with_orders();
+    coordinator.subscribe("g", &["orders"]);
     let changes: [fn(&mut ImageDelta); 5] = [
         |delta| _ = delta.register_broker(1, Some("eu-9")),
         |delta| _ = delta.register_broker(1, None),
@@ -21,19 +21,19 @@ fn a_rack_change_alone_bumps_the_epoch() {
         |delta| _ = delta.register_broker(3, Some("eu-1c")),
     ];
     for (at, change) in changes.into_iter().enumerate() {
-        assert_eq!(it.change(change), ["g"], "{at}");
-        assert!(it.heartbeat_bumps_epoch("g"), "{at}");
+        assert_eq!(coordinator.apply_delta(change), ["g"], "{at}");
+        assert!(coordinator.heartbeat_bumps_epoch("g"), "{at}");
     }
-    assert_eq!(it.stored_hash("g"), -6_423_155_369_827_150_768, "the original hash");
+    assert_eq!(coordinator.stored_hash("g"), -6_423_155_369_827_150_768, "the original hash");
 }
 
 /// If a delta changes a rack and another topic, Kafka notices only the change of that topic.
 #[test]
 fn a_rack_change_and_a_topic_change_in_one_delta_bump_both_groups() {
-    let mut it = Coordinator::with_orders();
-    it.subscribe("g", &["orders"]);
-    it.subscribe("h", &["users"]);
-    let refreshed = it.change(|delta| {
+    let mut coordinator = Coordinator::with_orders();
+    coordinator.subscribe("g", &["orders"]);
+    coordinator.subscribe("h", &["users"]);
+    let refreshed = coordinator.apply_delta(|delta| {
         let users = TopicId::from_u128(5);
         delta
             .create_topic(users, "users")
@@ -41,82 +41,94 @@ fn a_rack_change_and_a_topic_change_in_one_delta_bump_both_groups() {
             .register_broker(1, Some("eu-9"));
     });
     assert_eq!(refreshed, ["g", "h"]);
-    assert!(it.heartbeat_bumps_epoch("g") && it.heartbeat_bumps_epoch("h"));
+    assert!(coordinator.heartbeat_bumps_epoch("g") && coordinator.heartbeat_bumps_epoch("h"));
 }
 
 /// Brokers are tracked in a 64-bit mask, in which ids 2, 66 and 130 share a bit.
 #[test]
 fn a_collision_in_the_broker_mask_causes_no_refresh() {
-    let mut it = Coordinator::with_orders();
-    it.subscribe("g", &["orders"]);
-    assert_eq!(it.change(|delta| _ = delta.register_broker(66, Some("x"))), [] as [&str; 0]);
-    assert_eq!(it.change(|delta| _ = delta.register_broker(66, Some("y"))), [] as [&str; 0]);
-    assert!(it.cached_hash("orders").is_some());
-    it.change(|delta| _ = delta.set_replicas(ORDERS, 0, &[66]));
-    assert!(it.heartbeat_bumps_epoch("g"));
-    assert_eq!(it.change(|delta| _ = delta.register_broker(66, Some("z"))), ["g"]);
+    let mut coordinator = Coordinator::with_orders();
+    coordinator.subscribe("g", &["orders"]);
+    assert_eq!(
+        coordinator.apply_delta(|delta| _ = delta.register_broker(66, Some("x"))),
+        [] as [&str; 0]
+    );
+    assert_eq!(
+        coordinator.apply_delta(|delta| _ = delta.register_broker(66, Some("y"))),
+        [] as [&str; 0]
+    );
+    assert!(coordinator.cached_hash("orders").is_some());
+    coordinator.apply_delta(|delta| _ = delta.set_replicas(ORDERS, 0, &[66]));
+    assert!(coordinator.heartbeat_bumps_epoch("g"));
+    assert_eq!(coordinator.apply_delta(|delta| _ = delta.register_broker(66, Some("z"))), ["g"]);
 }
 
 /// A rack change also affects a topic whose hash is not cached.
 #[test]
 fn a_rack_change_refreshes_a_group_whose_topic_hash_is_not_cached() {
-    let mut it = Coordinator::with_orders();
-    it.subscribe("g", &["orders"]);
+    let mut coordinator = Coordinator::with_orders();
+    coordinator.subscribe("g", &["orders"]);
     // A member leaves, which evicts the hash, and that write is rolled back.
-    let (epoch, hash) = (it.epoch("g"), it.stored_hash("g"));
-    it.leave("g", &[]);
-    it.subscriptions.roll_back("g", ["orders"]);
-    it.metadata("g").load(epoch, MetadataHash::from_i64(hash));
-    assert_eq!((it.cached_hash("orders"), it.heartbeat("g")), (None, None));
-    assert_eq!(it.change(|delta| _ = delta.register_broker(1, Some("eu-9"))), ["g"]);
-    assert!(it.heartbeat_bumps_epoch("g"));
+    let (epoch, hash) = (coordinator.epoch("g"), coordinator.stored_hash("g"));
+    coordinator.leave("g", &[]);
+    coordinator.subscriptions.roll_back("g", ["orders"]);
+    coordinator.metadata("g").load(epoch, MetadataHash::from_i64(hash));
+    assert_eq!((coordinator.cached_hash("orders"), coordinator.heartbeat("g")), (None, None));
+    assert_eq!(coordinator.apply_delta(|delta| _ = delta.register_broker(1, Some("eu-9"))), ["g"]);
+    assert!(coordinator.heartbeat_bumps_epoch("g"));
 }
 
 /// Kafka recomputes the unchanged hash with each heartbeat of a streams group.
 #[test]
 fn an_equal_hash_completes_a_refresh() {
-    let mut it = Coordinator::with_orders();
-    it.subscribe("streams", &["orders"]);
-    assert_eq!(it.notify_unchanged(&["orders"]), ["streams"]);
-    assert!(!it.heartbeat("streams").unwrap().is_bump());
-    assert_eq!(it.heartbeat("streams"), None);
-    assert_eq!(it.subscriptions.computed_hashes(), 2);
+    let mut coordinator = Coordinator::with_orders();
+    coordinator.subscribe("streams", &["orders"]);
+    assert_eq!(coordinator.notify_unchanged(&["orders"]), ["streams"]);
+    assert!(!coordinator.heartbeat("streams").unwrap().is_bump());
+    assert_eq!(coordinator.heartbeat("streams"), None);
+    assert_eq!(coordinator.subscriptions.computed_hashes(), 2);
 }
 
 /// Kafka removes a streams group before its topology, and leaks its topic subscriptions.
 #[test]
 fn a_removed_group_leaves_no_subscriptions() {
-    let mut it = Coordinator::with_orders();
+    let mut coordinator = Coordinator::with_orders();
     for topology_first in [false, true] {
-        it.subscribe("streams", &["orders", "streams-repartition"]);
+        coordinator.subscribe("streams", &["orders", "streams-repartition"]);
         if topology_first {
-            it.subscriptions.subscribe::<&str>("streams", []);
+            coordinator.subscriptions.subscribe::<&str>("streams", []);
         }
-        it.subscriptions.remove("streams");
-        it.subscriptions.subscribe::<&str>("streams", []);
+        coordinator.subscriptions.remove("streams");
+        coordinator.subscriptions.subscribe::<&str>("streams", []);
         for topic in ["orders", "streams-repartition"] {
-            assert_eq!(it.subscriptions.groups(topic).count(), 0);
+            assert_eq!(coordinator.subscriptions.groups(topic).count(), 0);
         }
-        assert_eq!((it.cached_hash("orders"), it.subscriptions.group_count()), (None, 0));
-        assert_eq!(it.notify_unchanged(&["orders"]), [] as [&str; 0]);
+        assert_eq!(
+            (coordinator.cached_hash("orders"), coordinator.subscriptions.group_count()),
+            (None, 0)
+        );
+        assert_eq!(coordinator.notify_unchanged(&["orders"]), [] as [&str; 0]);
     }
 }
 
-/// The refresh of a streams group is rolled back, and a member leaves. The leave reaches the same
-/// epoch with the old hash, and Kafka treats the group as refreshed.
+/// The refresh of a streams group is rolled back, and a member leaves. The leave bumps the group to
+/// the rolled-back epoch with the old hash, and Kafka treats the group as refreshed.
 #[test]
 fn a_rolled_back_refresh_is_still_due_after_a_leave() {
-    let mut it = Coordinator::with_orders();
-    it.subscribe("streams", &["orders"]);
-    let (epoch, hash) = (it.epoch("streams"), it.stored_hash("streams"));
-    it.change(|delta| _ = delta.add_partition(ORDERS, 3, &[1]));
-    assert!(it.heartbeat("streams").unwrap().is_bump());
-    it.metadata("streams").load(epoch, MetadataHash::from_i64(hash));
-    let update = it.groups["streams"].decide_leave(None).unwrap();
-    it.metadata("streams").commit(update).unwrap();
-    assert_eq!((it.epoch("streams"), it.stored_hash("streams")), (epoch + 1, hash));
-    assert!(it.heartbeat_bumps_epoch("streams"), "the fourth partition is seen");
-    assert_ne!(it.stored_hash("streams"), hash);
+    let mut coordinator = Coordinator::with_orders();
+    coordinator.subscribe("streams", &["orders"]);
+    let (epoch, hash) = (coordinator.epoch("streams"), coordinator.stored_hash("streams"));
+    coordinator.apply_delta(|delta| _ = delta.add_partition(ORDERS, 3, &[1]));
+    assert!(coordinator.heartbeat("streams").unwrap().is_bump());
+    coordinator.metadata("streams").load(epoch, MetadataHash::from_i64(hash));
+    let update = coordinator.groups["streams"].decide_leave(None).unwrap();
+    coordinator.metadata("streams").commit(update).unwrap();
+    assert_eq!(
+        (coordinator.epoch("streams"), coordinator.stored_hash("streams")),
+        (epoch + 1, hash)
+    );
+    assert!(coordinator.heartbeat_bumps_epoch("streams"), "the fourth partition is seen");
+    assert_ne!(coordinator.stored_hash("streams"), hash);
 }
 
 /// A leave from a consumer group recomputes the hash, so no refresh is missed, as in Kafka.
@@ -147,8 +159,10 @@ impl Partitions for PartitionsWithGap {
 #[test]
 fn a_missing_partition_has_no_racks() {
     let (id, image) = (TopicId::from_u128(1), ClusterImage::new());
-    let gap = TopicHasher::new().topic_hash(&image, TopicView::new(id, "foo", &PartitionsWithGap));
-    let none = vec![Vec::<i32>::new(), Vec::new()];
-    let whole: TopicHash = TopicHasher::new().topic_hash(&image, TopicView::new(id, "foo", &none));
-    assert_eq!(gap, whole);
+    let with_gap =
+        TopicHasher::new().topic_hash(&image, TopicView::new(id, "foo", &PartitionsWithGap));
+    let no_replicas = vec![Vec::<i32>::new(), Vec::new()];
+    let without_gap: TopicHash =
+        TopicHasher::new().topic_hash(&image, TopicView::new(id, "foo", &no_replicas));
+    assert_eq!(with_gap, without_gap);
 }

@@ -1,10 +1,10 @@
-//! Topic and metadata hashes, compared with other plausible readings of KIP-1101.
+//! Topic and metadata hashes, compared with other plausible interpretations of KIP-1101.
 
 use kafka_coordination::TopicId;
 use kafka_coordination::group::{MetadataHash, TopicHash, TopicHasher};
 use kafka_coordination::metadata::{ClusterImage, ImageDelta, MetadataImage, TopicView};
 
-const ID: TopicId = TopicId::from_u128(0x0102_0304_0506_0708_090a_0b0c_0d0e_0f10);
+const TOPIC_ID: TopicId = TopicId::from_u128(0x0102_0304_0506_0708_090a_0b0c_0d0e_0f10);
 
 /// Returns an image in which broker n is in rack n, except for broker 9, which has no rack.
 fn cluster() -> ClusterImage {
@@ -32,31 +32,35 @@ fn hash_of_bytes(bytes: &[&[u8]]) -> i64 {
 fn string_bytes(string: &str) -> Vec<u8> {
     let units: Vec<u16> = string.encode_utf16().collect();
     let bytes = units.iter().flat_map(|unit| unit.to_le_bytes());
-    bytes.chain(int(units.len())).collect()
+    bytes.chain(int_bytes(units.len())).collect()
 }
 
-fn int(value: usize) -> [u8; 4] {
+fn int_bytes(value: usize) -> [u8; 4] {
     u32::try_from(value).unwrap().to_le_bytes()
 }
 
-fn rack(name: &str) -> Vec<u8> {
-    [int(name.encode_utf16().count()).to_vec(), string_bytes(name)].concat()
+fn rack_bytes(name: &str) -> Vec<u8> {
+    [int_bytes(name.encode_utf16().count()).to_vec(), string_bytes(name)].concat()
 }
 
 #[test]
 fn a_topic_hash_follows_the_documented_byte_layout() {
     let (high, low) =
         (0x0102_0304_0506_0708_u64.to_le_bytes(), 0x090a_0b0c_0d0e_0f10_u64.to_le_bytes());
-    let [r0, r1, r2] = ["rack0", "rack1", "rack2"].map(rack);
-    let (foo, count) = (string_bytes("foo"), int(2));
-    let p0 = [&int(0)[..], &r0, &r1].concat();
-    let p1 = [&int(1)[..], &r1, &r2].concat();
+    let [r0, r1, r2] = ["rack0", "rack1", "rack2"].map(rack_bytes);
+    let (foo, count) = (string_bytes("foo"), int_bytes(2));
+    let p0 = [&int_bytes(0)[..], &r0, &r1].concat();
+    let p1 = [&int_bytes(1)[..], &r1, &r2].concat();
     let expected = hash_of_bytes(&[&[0], &high, &low, &foo, &count, &p0, &p1]);
     assert_eq!(expected, -7_881_643_745_322_667_710);
-    assert_eq!(hash(ID, "foo", &[&[0, 1], &[1, 2]]), expected);
-    assert_eq!(hash(ID, "foo", &[&[1, 0], &[2, 1]]), expected, "whatever the order of replicas");
+    assert_eq!(hash(TOPIC_ID, "foo", &[&[0, 1], &[1, 2]]), expected);
+    assert_eq!(
+        hash(TOPIC_ID, "foo", &[&[1, 0], &[2, 1]]),
+        expected,
+        "whatever the order of replicas"
+    );
 
-    let unsorted = [&int(0)[..], &r1, &r0].concat();
+    let unsorted = [&int_bytes(0)[..], &r1, &r0].concat();
     let others = [
         ("another magic byte", hash_of_bytes(&[&[1], &high, &low, &foo, &count, &p0, &p1])),
         (
@@ -76,16 +80,16 @@ fn a_topic_hash_follows_the_documented_byte_layout() {
 
 #[test]
 fn each_field_of_a_topic_affects_its_hash() {
-    let foo = hash(ID, "foo", &[&[0, 1], &[1, 2]]);
+    let foo = hash(TOPIC_ID, "foo", &[&[0, 1], &[1, 2]]);
     let others = [
         hash(TopicId::from_u128(1), "foo", &[&[0, 1], &[1, 2]]),
-        hash(ID, "bar", &[&[0, 1], &[1, 2]]),
-        hash(ID, "foo", &[&[0, 1]]),
-        hash(ID, "foo", &[&[0, 1], &[1, 2], &[]]),
-        hash(ID, "foo", &[&[0, 1], &[1]]),
-        hash(ID, "foo", &[&[0, 1], &[1, 2, 2]]),
-        hash(ID, "foo", &[&[1, 2], &[0, 1]]),
-        hash(ID, "foo", &[&[9, 9], &[9, 9]]),
+        hash(TOPIC_ID, "bar", &[&[0, 1], &[1, 2]]),
+        hash(TOPIC_ID, "foo", &[&[0, 1]]),
+        hash(TOPIC_ID, "foo", &[&[0, 1], &[1, 2], &[]]),
+        hash(TOPIC_ID, "foo", &[&[0, 1], &[1]]),
+        hash(TOPIC_ID, "foo", &[&[0, 1], &[1, 2, 2]]),
+        hash(TOPIC_ID, "foo", &[&[1, 2], &[0, 1]]),
+        hash(TOPIC_ID, "foo", &[&[9, 9], &[9, 9]]),
     ];
     for (at, other) in others.iter().enumerate() {
         assert_ne!(*other, foo, "{at}");
@@ -94,8 +98,8 @@ fn each_field_of_a_topic_affects_its_hash() {
 
 #[test]
 fn brokers_without_rack_or_registration_are_ignored() {
-    let alone = hash(ID, "foo", &[&[0], &[]]);
-    assert_eq!(hash(ID, "foo", &[&[9, 0, 77], &[77, -5, i32::MIN]]), alone);
+    let one_replica_hash = hash(TOPIC_ID, "foo", &[&[0], &[]]);
+    assert_eq!(hash(TOPIC_ID, "foo", &[&[9, 0, 77], &[77, -5, i32::MIN]]), one_replica_hash);
 }
 
 #[test]
@@ -118,14 +122,14 @@ fn chunking_does_not_affect_the_hash_of_large_topics() {
         bytes.extend(0x0102_0304_0506_0708_u64.to_le_bytes());
         bytes.extend(0x090a_0b0c_0d0e_0f10_u64.to_le_bytes());
         bytes.extend(string_bytes("foo"));
-        bytes.extend(int(partitions.len()));
+        bytes.extend(int_bytes(partitions.len()));
         for (partition, replicas) in partitions.iter().enumerate() {
-            bytes.extend(int(partition));
+            bytes.extend(int_bytes(partition));
             let mut racks: Vec<_> = replicas.iter().map(|broker| format!("rack{broker}")).collect();
             racks.sort();
-            bytes.extend(racks.iter().flat_map(|name| rack(name)));
+            bytes.extend(racks.iter().flat_map(|name| rack_bytes(name)));
         }
-        let topic = TopicView::new(ID, "foo", &partitions);
+        let topic = TopicView::new(TOPIC_ID, "foo", &partitions);
         let hash = TopicHasher::new().topic_hash(&image, topic);
         assert_eq!(hash.as_i64(), hash_of_bytes(&[&bytes]), "{count} partitions");
     }
@@ -137,13 +141,18 @@ fn chunking_does_not_affect_the_hash_of_large_topics() {
 fn replica_lists_that_differ_in_the_first_replica_hash_differently() {
     let image = cluster();
     for count in 2..=8 {
-        let with = |first: i32| -> Vec<i32> { core::iter::once(first).chain(1..count).collect() };
+        let replicas_with_first =
+            |first: i32| -> Vec<i32> { core::iter::once(first).chain(1..count).collect() };
         let mut hasher = TopicHasher::new();
         let mut hasher = hasher.with_image(&image);
-        let both = vec![with(0), with(8)];
-        let both = hasher.topic_hash(TopicView::new(ID, "foo", &both));
-        let twice = vec![with(0), with(0)];
-        assert_ne!(both, hasher.topic_hash(TopicView::new(ID, "foo", &twice)), "{count} replicas");
+        let both = vec![replicas_with_first(0), replicas_with_first(8)];
+        let both = hasher.topic_hash(TopicView::new(TOPIC_ID, "foo", &both));
+        let twice = vec![replicas_with_first(0), replicas_with_first(0)];
+        assert_ne!(
+            both,
+            hasher.topic_hash(TopicView::new(TOPIC_ID, "foo", &twice)),
+            "{count} replicas"
+        );
     }
 }
 
@@ -163,17 +172,17 @@ fn caching_rack_combinations_does_not_affect_the_hash() {
     bytes.extend(0x0102_0304_0506_0708_u64.to_le_bytes());
     bytes.extend(0x090a_0b0c_0d0e_0f10_u64.to_le_bytes());
     bytes.extend(string_bytes("foo"));
-    bytes.extend(int(3_000));
+    bytes.extend(int_bytes(3_000));
     for partition in 0..3_000 {
-        bytes.extend(int(partition));
+        bytes.extend(int_bytes(partition));
         let mut racks: Vec<_> = brokers(partition).map(name).collect();
         racks.sort();
-        bytes.extend(racks.iter().flat_map(|name| rack(name)));
+        bytes.extend(racks.iter().flat_map(|name| rack_bytes(name)));
     }
     let partitions: Vec<Vec<i32>> = (0..3_000)
         .map(|partition| brokers(partition).map(|broker| i32::try_from(broker).unwrap()).collect())
         .collect();
-    let topic = TopicView::new(ID, "foo", &partitions);
+    let topic = TopicView::new(TOPIC_ID, "foo", &partitions);
     let mut hasher = TopicHasher::new();
     let mut hasher = hasher.with_image(&image);
     for _ in 0..2 {
@@ -192,9 +201,9 @@ fn brokers_that_share_a_slot_are_distinguished() {
     let mut image = ClusterImage::new();
     image.apply(&delta).unwrap();
     let partitions = vec![brokers.to_vec(), brokers.iter().rev().copied().collect()];
-    let topic = TopicView::new(ID, "foo", &partitions);
+    let topic = TopicView::new(TOPIC_ID, "foo", &partitions);
     let hash = TopicHasher::new().topic_hash(&image, topic);
-    let racks: Vec<u8> = ["a", "b", "c", "e", "g"].into_iter().flat_map(rack).collect();
+    let racks: Vec<u8> = ["a", "b", "c", "e", "g"].into_iter().flat_map(rack_bytes).collect();
     let (high, low) =
         (0x0102_0304_0506_0708_u64.to_le_bytes(), 0x090a_0b0c_0d0e_0f10_u64.to_le_bytes());
     let expected = hash_of_bytes(&[
@@ -202,10 +211,10 @@ fn brokers_that_share_a_slot_are_distinguished() {
         &high,
         &low,
         &string_bytes("foo"),
-        &int(2),
-        &int(0),
+        &int_bytes(2),
+        &int_bytes(0),
         &racks,
-        &int(1),
+        &int_bytes(1),
         &racks,
     ]);
     assert_eq!(hash.as_i64(), expected);
@@ -215,17 +224,17 @@ fn brokers_that_share_a_slot_are_distinguished() {
 #[test]
 fn a_reused_hasher_does_not_keep_stale_racks() {
     let partitions = vec![vec![0, 1]];
-    let topic = TopicView::new(ID, "foo", &partitions);
+    let topic = TopicView::new(TOPIC_ID, "foo", &partitions);
     let mut other = ClusterImage::new();
     let mut delta = ImageDelta::new(1);
     delta.register_broker(0, Some("elsewhere"));
     other.apply(&delta).unwrap();
     let mut hasher = TopicHasher::new();
-    let here = hasher.topic_hash(&cluster(), topic);
-    let there = hasher.topic_hash(&other, topic);
-    assert_ne!(here, there);
-    assert_eq!(there, TopicHasher::new().topic_hash(&other, topic));
-    assert_eq!(hasher.topic_hash(&cluster(), topic), here);
+    let first_hash = hasher.topic_hash(&cluster(), topic);
+    let other_image_hash = hasher.topic_hash(&other, topic);
+    assert_ne!(first_hash, other_image_hash);
+    assert_eq!(other_image_hash, TopicHasher::new().topic_hash(&other, topic));
+    assert_eq!(hasher.topic_hash(&cluster(), topic), first_hash);
 }
 
 /// A defect that is kept for compatibility with hashes that Kafka has stored: the rack count is not
@@ -237,7 +246,7 @@ fn racks_with_control_characters_may_collide() {
     let mut image = ClusterImage::new();
     image.apply(&delta).unwrap();
     let hash = |partitions: Vec<Vec<i32>>| {
-        TopicHasher::new().topic_hash(&image, TopicView::new(ID, "foo", &partitions))
+        TopicHasher::new().topic_hash(&image, TopicView::new(TOPIC_ID, "foo", &partitions))
     };
     let one = hash(vec![vec![], vec![], vec![0]]);
     assert_eq!(one, hash(vec![vec![], vec![0], vec![]]));
@@ -260,16 +269,17 @@ fn images_may_be_trait_objects() {
 
 #[cfg(feature = "std")]
 mod draft {
-    use super::{ID, cluster, hash};
+    use super::{TOPIC_ID, cluster, hash};
     use kafka_coordination::group::DraftTopicHash;
     use kafka_coordination::metadata::TopicView;
 
-    fn draft(replicas: &[&[i32]]) -> i64 {
+    fn draft_hash(replicas: &[&[i32]]) -> i64 {
         let partitions: Vec<Vec<i32>> = replicas.iter().map(|replicas| replicas.to_vec()).collect();
-        DraftTopicHash::of(&cluster(), TopicView::new(ID, "foo", &partitions)).as_i64()
+        DraftTopicHash::of(&cluster(), TopicView::new(TOPIC_ID, "foo", &partitions)).as_i64()
     }
 
-    /// Computes the expected hash by the formula of the KIP's draft, from the hashes of its inputs.
+    /// Computes the expected hash by the formula in the draft of KIP-1101, from the hashes of its
+    /// inputs.
     #[test]
     fn the_draft_hash_follows_the_documented_formula() {
         let foo = 1_549_004_116_575_605_779_i64;
@@ -283,13 +293,13 @@ mod draft {
                     .unwrap(),
             )
         };
-        let head = 16_i64
+        let expected = 16_i64
             .wrapping_mul(63)
             .wrapping_add(foo)
             .wrapping_mul(63)
             .wrapping_add(count)
             .wrapping_mul(63);
-        assert_eq!(draft(&[]), head);
+        assert_eq!(draft_hash(&[]), expected);
     }
 
     #[test]
@@ -297,9 +307,9 @@ mod draft {
         let layouts: [&[&[i32]]; 4] =
             [&[&[0], &[1]], &[&[1], &[0]], &[&[0, 1], &[]], &[&[], &[0, 1]]];
         for layout in layouts {
-            assert_eq!(draft(layout), draft(layouts[0]), "{layout:?}");
+            assert_eq!(draft_hash(layout), draft_hash(layouts[0]), "{layout:?}");
         }
-        let mut released = layouts.map(|layout| hash(ID, "foo", layout)).to_vec();
+        let mut released = layouts.map(|layout| hash(TOPIC_ID, "foo", layout)).to_vec();
         released.sort_unstable();
         released.dedup();
         assert_eq!(released.len(), 4, "the released hash differs for each layout");
@@ -307,12 +317,12 @@ mod draft {
 
     #[test]
     fn the_draft_hash_deduplicates_the_racks_of_a_partition() {
-        assert_eq!(draft(&[&[0, 0]]), draft(&[&[0]]));
-        assert_ne!(hash(ID, "foo", &[&[0, 0]]), hash(ID, "foo", &[&[0]]));
+        assert_eq!(draft_hash(&[&[0, 0]]), draft_hash(&[&[0]]));
+        assert_ne!(hash(TOPIC_ID, "foo", &[&[0, 0]]), hash(TOPIC_ID, "foo", &[&[0]]));
     }
 
     #[test]
     fn the_draft_hash_differs_from_the_released_hash() {
-        assert_ne!(draft(&[&[0, 1], &[1, 2]]), hash(ID, "foo", &[&[0, 1], &[1, 2]]));
+        assert_ne!(draft_hash(&[&[0, 1], &[1, 2]]), hash(TOPIC_ID, "foo", &[&[0, 1], &[1, 2]]));
     }
 }

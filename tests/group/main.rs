@@ -30,14 +30,14 @@ mod limits;
     clippy::type_complexity,
     reason = "a model, written to be read"
 )]
-mod mixed;
+mod mixed_protocols;
 mod refresh;
 mod regex;
 mod reported_cases;
 mod scenarios;
 #[cfg(feature = "serde")]
-#[path = "../support/stored.rs"]
-mod stored;
+#[path = "../support/serde_check.rs"]
+mod serde_check;
 mod streams_groups;
 #[path = "../support/streams_group.rs"]
 mod streams_host;

@@ -9,63 +9,66 @@ use kafka_coordination::group::{
 use kafka_coordination::metadata::ImageDelta;
 use kafka_coordination::{Monotonic, TopicId};
 
-const NONE: [&str; 0] = [];
+const NO_GROUPS: [&str; 0] = [];
 
-fn at(ms: i64) -> Monotonic {
+fn at_ms(ms: i64) -> Monotonic {
     Monotonic::from_millis(ms)
 }
 
 /// Returns a group at epoch 5 that refreshed at time 0.
-fn refreshed() -> GroupMetadata {
+fn refreshed_group() -> GroupMetadata {
     let mut group = GroupMetadata::new(4, MetadataHash::NONE);
     let update =
-        group.decide_refresh(MetadataHash::from_i64(1), GroupChange::Unchanged, at(0)).unwrap();
+        group.decide_refresh(MetadataHash::from_i64(1), GroupChange::Unchanged, at_ms(0)).unwrap();
     group.commit(update).unwrap();
     group
 }
 
 #[test]
 fn metadata_expires_at_the_deadline_or_below_its_epoch() {
-    let group = refreshed();
-    let deadline = RefreshDeadline { at: at(REFRESH_INTERVAL_MS), epoch: 5 };
+    let group = refreshed_group();
+    let deadline = RefreshDeadline { at: at_ms(REFRESH_INTERVAL_MS), epoch: 5 };
     assert_eq!(group.deadline(), Some(deadline));
-    assert!(!group.has_expired(at(0)));
-    assert!(!group.has_expired(at(REFRESH_INTERVAL_MS - 1)));
-    assert!(group.has_expired(at(REFRESH_INTERVAL_MS)));
-    assert!(!group.has_expired(at(-1_000_000)), "a clock that went back");
+    assert!(!group.has_expired(at_ms(0)));
+    assert!(!group.has_expired(at_ms(REFRESH_INTERVAL_MS - 1)));
+    assert!(group.has_expired(at_ms(REFRESH_INTERVAL_MS)));
+    assert!(!group.has_expired(at_ms(-1_000_000)), "a clock that went back");
 
     let mut rolled_back = group;
     rolled_back.load(4, MetadataHash::NONE);
-    assert!(rolled_back.has_expired(at(0)));
-    let mut ahead = group;
-    ahead.load(6, MetadataHash::NONE);
-    assert!(!ahead.has_expired(at(0)));
+    assert!(rolled_back.has_expired(at_ms(0)));
+    let mut at_later_epoch = group;
+    at_later_epoch.load(6, MetadataHash::NONE);
+    assert!(!at_later_epoch.has_expired(at_ms(0)));
     let mut requested = group;
     requested.request_refresh();
-    assert_eq!((requested.has_expired(at(0)), requested.deadline()), (true, None));
+    assert_eq!((requested.has_expired(at_ms(0)), requested.deadline()), (true, None));
 }
 
 #[test]
 fn the_metadata_of_a_new_group_is_always_expired() {
     let group = GroupMetadata::new(1, MetadataHash::NONE);
     for now in [i64::MIN, -1, 0, 1, i64::MAX] {
-        assert!(group.has_expired(at(now)));
+        assert!(group.has_expired(at_ms(now)));
     }
 }
 
 #[test]
 fn refresh_state_is_exported_and_imported() {
-    let mut group = refreshed();
-    for lost in [false, true] {
-        if lost {
+    let mut group = refreshed_group();
+    for is_refresh_rolled_back in [false, true] {
+        if is_refresh_rolled_back {
             group.load(4, MetadataHash::NONE);
-            // A leave that keeps the hash reaches the epoch of the write that was rolled back.
+            // A leave that keeps the hash bumps the group to the epoch of the rolled-back write.
             group.commit(group.decide_leave(None).unwrap()).unwrap();
         }
         let state = group.export();
-        assert_eq!((state.epoch, state.is_refresh_lost), (5, lost));
+        assert_eq!((state.epoch, state.is_refresh_lost), (5, is_refresh_rolled_back));
         let imported = GroupMetadata::from(state);
-        assert_eq!((imported.export(), imported.has_expired(at(0))), (state, lost));
+        assert_eq!(
+            (imported.export(), imported.has_expired(at_ms(0))),
+            (state, is_refresh_rolled_back)
+        );
     }
 }
 
@@ -74,7 +77,7 @@ fn a_group_update_takes_effect_when_it_is_committed() {
     let mut group = GroupMetadata::new(1, MetadataHash::NONE);
     let before = group;
     let update =
-        group.decide_refresh(MetadataHash::from_i64(9), GroupChange::Unchanged, at(7)).unwrap();
+        group.decide_refresh(MetadataHash::from_i64(9), GroupChange::Unchanged, at_ms(7)).unwrap();
     assert_eq!((update.is_bump(), update.epoch(), update.metadata_hash().as_i64()), (true, 2, 9));
     assert_eq!(group, before, "dropping it is an abort");
     group.commit(update).unwrap();
@@ -85,41 +88,44 @@ fn a_group_update_takes_effect_when_it_is_committed() {
     assert_eq!(group, after, "a rejected call changes nothing");
 }
 
-/// The record is being written while the cluster changes.
+/// The cluster metadata changes while the group's record is being written.
 #[test]
 fn a_refresh_requested_before_the_commit_is_still_due() {
-    let mut it = Coordinator::with_orders();
-    it.load("g", 1, 0, &["orders"]);
-    let update = it.decide("g", GroupChange::Unchanged);
-    assert_eq!(it.change(|delta| _ = delta.add_partition(ORDERS, 3, &[1])), ["g"]);
-    it.metadata("g").commit(update).unwrap();
-    assert!(it.heartbeat_bumps_epoch("g"), "the committed hash covers only three partitions");
+    let mut coordinator = Coordinator::with_orders();
+    coordinator.load_group("g", 1, 0, &["orders"]);
+    let update = coordinator.decide_refresh("g", GroupChange::Unchanged);
+    assert_eq!(coordinator.apply_delta(|delta| _ = delta.add_partition(ORDERS, 3, &[1])), ["g"]);
+    coordinator.metadata("g").commit(update).unwrap();
+    assert!(
+        coordinator.heartbeat_bumps_epoch("g"),
+        "the committed hash covers only three partitions"
+    );
 }
 
 #[test]
 fn a_join_and_a_leave_each_bump_the_epoch_and_update_the_hash() {
-    let mut it = Coordinator::with_orders();
+    let mut coordinator = Coordinator::with_orders();
     assert_eq!(
-        (it.subscribe("g", &["orders"]), it.stored_hash("g")),
+        (coordinator.subscribe("g", &["orders"]), coordinator.stored_hash("g")),
         (2, -6_423_155_369_827_150_768)
     );
-    assert_eq!(it.cached_hash("orders"), Some(it.topic_hash("orders")));
-    assert!(!it.heartbeat_bumps_epoch("g"));
+    assert_eq!(coordinator.cached_hash("orders"), Some(coordinator.topic_hash("orders")));
+    assert!(!coordinator.heartbeat_bumps_epoch("g"));
 
-    assert_eq!((it.leave("g", &[]), it.stored_hash("g")), (3, 0));
-    assert_eq!(it.cached_hash("orders"), None);
-    assert_eq!(it.subscriptions.groups("orders").collect::<Vec<_>>(), NONE);
+    assert_eq!((coordinator.leave("g", &[]), coordinator.stored_hash("g")), (3, 0));
+    assert_eq!(coordinator.cached_hash("orders"), None);
+    assert_eq!(coordinator.subscriptions.groups("orders").collect::<Vec<_>>(), NO_GROUPS);
     assert!(
-        !it.heartbeat_bumps_epoch("g"),
+        !coordinator.heartbeat_bumps_epoch("g"),
         "the deadline is unchanged, so the group does not refresh"
     );
 
-    assert_eq!(it.subscribe("g", &["orders"]), 4, "two reasons, one bump");
+    assert_eq!(coordinator.subscribe("g", &["orders"]), 4, "two reasons, one bump");
 }
 
 #[test]
 fn a_leave_keeps_the_deadline_and_may_keep_the_hash() {
-    let mut group = refreshed();
+    let mut group = refreshed_group();
     let deadline = group.deadline();
     let update = group.decide_leave(None).unwrap();
     assert_eq!((update.epoch(), update.metadata_hash().as_i64()), (6, 1));
@@ -135,103 +141,111 @@ fn a_leave_keeps_the_deadline_and_may_keep_the_hash() {
 
 #[test]
 fn added_partitions_bump_once_and_reset_the_deadline() {
-    let mut it = Coordinator::with_orders();
-    it.load("g", 10, -6_423_155_369_827_150_768, &["orders"]);
-    assert!(!it.heartbeat_bumps_epoch("g"));
-    it.now += 5_000;
-    it.change(|delta| {
+    let mut coordinator = Coordinator::with_orders();
+    coordinator.load_group("g", 10, -6_423_155_369_827_150_768, &["orders"]);
+    assert!(!coordinator.heartbeat_bumps_epoch("g"));
+    coordinator.now += 5_000;
+    coordinator.apply_delta(|delta| {
         for partition in 3..6 {
             delta.add_partition(ORDERS, partition, &[1, 2]);
         }
     });
-    assert!(it.heartbeat_bumps_epoch("g"));
-    let deadline = it.groups["g"].deadline().unwrap();
+    assert!(coordinator.heartbeat_bumps_epoch("g"));
+    let deadline = coordinator.groups["g"].deadline().unwrap();
     assert_eq!(
-        (it.epoch("g"), deadline.epoch, deadline.at),
-        (11, 11, at(6_000 + REFRESH_INTERVAL_MS))
+        (coordinator.epoch("g"), deadline.epoch, deadline.at),
+        (11, 11, at_ms(6_000 + REFRESH_INTERVAL_MS))
     );
-    it.advance_by_refresh_interval();
-    let update = it.heartbeat("g").unwrap();
+    coordinator.advance_by_refresh_interval();
+    let update = coordinator.heartbeat("g").unwrap();
     assert!(!update.is_bump(), "nothing changed in 24 days");
 }
 
 #[test]
 fn a_refresh_is_retried_with_the_same_result_after_a_failed_write() {
-    let mut it = Coordinator::with_orders();
-    it.load("g", 10, 0, &["orders"]);
-    it.advance_by_refresh_interval();
-    let first = it.heartbeat("g").unwrap();
+    let mut coordinator = Coordinator::with_orders();
+    coordinator.load_group("g", 10, 0, &["orders"]);
+    coordinator.advance_by_refresh_interval();
+    let first = coordinator.heartbeat("g").unwrap();
     assert!(first.is_bump());
-    it.metadata("g").load(10, MetadataHash::NONE);
-    let second = it.heartbeat("g").unwrap();
+    coordinator.metadata("g").load(10, MetadataHash::NONE);
+    let second = coordinator.heartbeat("g").unwrap();
     assert_eq!((first.epoch(), first.metadata_hash()), (second.epoch(), second.metadata_hash()));
-    assert!(!it.heartbeat_bumps_epoch("g"));
+    assert!(!coordinator.heartbeat_bumps_epoch("g"));
 }
 
 #[test]
 fn a_subscription_is_rolled_back_with_its_write() {
-    let mut it = Coordinator::with_orders();
-    it.create(PAYMENTS, "payments", &[&[1]]);
-    it.subscribe("g", &["orders"]);
-    let (epoch, hash) = (it.epoch("g"), it.stored_hash("g"));
-    it.subscribe("g", &["payments"]);
-    assert_eq!(it.cached_hash("orders"), None);
+    let mut coordinator = Coordinator::with_orders();
+    coordinator.create_topic(PAYMENTS, "payments", &[&[1]]);
+    coordinator.subscribe("g", &["orders"]);
+    let (epoch, hash) = (coordinator.epoch("g"), coordinator.stored_hash("g"));
+    coordinator.subscribe("g", &["payments"]);
+    assert_eq!(coordinator.cached_hash("orders"), None);
 
-    it.subscriptions.roll_back("g", ["orders"]);
-    it.metadata("g").load(epoch, MetadataHash::from_i64(hash));
-    assert_eq!(it.subscriptions.topics("g").map(TopicName::as_str).collect::<Vec<_>>(), ["orders"]);
-    assert!(it.cached_hash("payments").is_some(), "the member will try again");
+    coordinator.subscriptions.roll_back("g", ["orders"]);
+    coordinator.metadata("g").load(epoch, MetadataHash::from_i64(hash));
     assert_eq!(
-        it.change(|delta| _ = delta.add_partition(PAYMENTS, 1, &[1])),
-        NONE,
+        coordinator.subscriptions.topics("g").map(TopicName::as_str).collect::<Vec<_>>(),
+        ["orders"]
+    );
+    assert!(coordinator.cached_hash("payments").is_some(), "the member will try again");
+    assert_eq!(
+        coordinator.apply_delta(|delta| _ = delta.add_partition(PAYMENTS, 1, &[1])),
+        NO_GROUPS,
         "but no group subscribes to it"
     );
-    assert_eq!(it.cached_hash("payments"), None, "a change evicts the unused hash");
-    assert!(!it.heartbeat_bumps_epoch("g"));
+    assert_eq!(coordinator.cached_hash("payments"), None, "a change evicts the unused hash");
+    assert!(!coordinator.heartbeat_bumps_epoch("g"));
 
-    it.subscribe("new", &["payments"]);
-    it.subscriptions.roll_back::<&str>("new", []);
-    assert_eq!(it.subscriptions.groups("payments").collect::<Vec<_>>(), NONE);
-    assert!(it.cached_hash("payments").is_some());
+    coordinator.subscribe("new", &["payments"]);
+    coordinator.subscriptions.roll_back::<&str>("new", []);
+    assert_eq!(coordinator.subscriptions.groups("payments").collect::<Vec<_>>(), NO_GROUPS);
+    assert!(coordinator.cached_hash("payments").is_some());
 }
 
 /// The groups subscribe to {a, b}, {b, c}, {d}, {e} and {f}. Topic b is updated, d is deleted and e
 /// is created.
 #[test]
 fn only_groups_on_changed_topics_are_refreshed() {
-    let mut it = Coordinator::new();
+    let mut coordinator = Coordinator::new();
     for (id, name) in (10..).zip(["a", "b", "c", "d", "f"]) {
-        it.create(TopicId::from_u128(id), name, &[&[1]]);
+        coordinator.create_topic(TopicId::from_u128(id), name, &[&[1]]);
     }
     for (group, topics) in
         [("1", &["a", "b"][..]), ("2", &["b", "c"]), ("3", &["d"]), ("4", &["e"]), ("5", &["f"])]
     {
-        it.subscribe(group, topics);
+        coordinator.subscribe(group, topics);
     }
-    let refreshed = it.change(|delta| {
+    let refreshed = coordinator.apply_delta(|delta| {
         delta.add_partition(TopicId::from_u128(11), 1, &[2]);
         delta.delete_topic(TopicId::from_u128(13)).create_topic(TopicId::from_u128(20), "e");
     });
     assert_eq!(refreshed, ["1", "2", "3", "4"]);
-    let expired = it.groups.iter().filter(|(_, group)| group.has_expired(it.now()));
+    let expired =
+        coordinator.groups.iter().filter(|(_, group)| group.has_expired(coordinator.now()));
     assert_eq!(expired.map(|(id, _)| id.as_str()).collect::<Vec<_>>(), ["1", "2", "3", "4"]);
-    assert_eq!(it.change(|_| {}), NONE);
-    assert_eq!(it.notify_unchanged(&["a", "a", "b"]), ["1", "2"], "each group is returned once");
+    assert_eq!(coordinator.apply_delta(|_| {}), NO_GROUPS);
+    assert_eq!(
+        coordinator.notify_unchanged(&["a", "a", "b"]),
+        ["1", "2"],
+        "each group is returned once"
+    );
 }
 
 #[test]
 fn replicas_that_move_within_their_racks_change_nothing() {
-    let mut it = Coordinator::with_orders();
-    it.change(|delta| _ = delta.register_broker(4, Some("eu-1a")));
-    it.subscribe("g", &["orders"]);
+    let mut coordinator = Coordinator::with_orders();
+    coordinator.apply_delta(|delta| _ = delta.register_broker(4, Some("eu-1a")));
+    coordinator.subscribe("g", &["orders"]);
     let neutral_changes: [fn(&mut ImageDelta); 3] = [
         |delta| _ = delta.set_replicas(ORDERS, 0, &[2, 1]),
         |delta| _ = delta.set_replicas(ORDERS, 0, &[4, 2]),
         |delta| _ = delta.register_broker(5, Some("eu-9")),
     ];
     for change in neutral_changes {
-        it.change(change);
-        assert!(!it.heartbeat_bumps_epoch("g"));
+        coordinator.apply_delta(change);
+        assert!(!coordinator.heartbeat_bumps_epoch("g"));
     }
     let bumps: [fn(&mut ImageDelta); 5] = [
         |delta| _ = delta.set_replicas(ORDERS, 0, &[3, 2]),
@@ -242,51 +256,54 @@ fn replicas_that_move_within_their_racks_change_nothing() {
         |delta| _ = delta.register_broker(3, None),
     ];
     for (at, change) in bumps.into_iter().enumerate() {
-        it.change(change);
-        assert!(it.heartbeat_bumps_epoch("g"), "{at}");
+        coordinator.apply_delta(change);
+        assert!(coordinator.heartbeat_bumps_epoch("g"), "{at}");
     }
 }
 
 #[test]
 fn missed_changes_refresh_all_groups() {
-    let mut it = Coordinator::with_orders();
-    it.subscribe("g", &["orders"]);
-    it.subscribe("h", &["missing"]);
+    let mut coordinator = Coordinator::with_orders();
+    coordinator.subscribe("g", &["orders"]);
+    coordinator.subscribe("h", &["missing"]);
     let mut delta = ImageDelta::new(50);
     delta.add_partition(ORDERS, 3, &[1]).register_broker(1, Some("moved"));
-    it.image.apply(&delta).unwrap();
-    let mut refreshed: Vec<_> = it.subscriptions.refresh_all(&it.image).map(String::from).collect();
+    coordinator.image.apply(&delta).unwrap();
+    let mut refreshed: Vec<_> =
+        coordinator.subscriptions.refresh_all(&coordinator.image).map(String::from).collect();
     refreshed.sort();
     assert_eq!(refreshed, ["g", "h"]);
-    it.metadata("g").request_refresh();
-    it.metadata("h").request_refresh();
-    assert!(it.heartbeat_bumps_epoch("g") && !it.heartbeat_bumps_epoch("h"));
-    assert_eq!(it.cached_hash("orders"), Some(it.topic_hash("orders")));
+    coordinator.metadata("g").request_refresh();
+    coordinator.metadata("h").request_refresh();
+    assert!(coordinator.heartbeat_bumps_epoch("g") && !coordinator.heartbeat_bumps_epoch("h"));
+    assert_eq!(coordinator.cached_hash("orders"), Some(coordinator.topic_hash("orders")));
 }
 
 /// A shard that still has the previous image gets that image's hash, which is not cached.
 #[test]
 fn an_older_image_is_not_cached() {
-    let mut it = Coordinator::with_orders();
-    it.subscribe("g", &["orders"]);
-    let (older, older_hash) = (it.image.clone(), it.stored_hash("g"));
-    it.change(|delta| _ = delta.add_partition(ORDERS, 3, &[1]).register_broker(1, Some("moved")));
-    let from_older_image = it.subscriptions.metadata_hash("g", &older);
+    let mut coordinator = Coordinator::with_orders();
+    coordinator.subscribe("g", &["orders"]);
+    let (older, older_hash) = (coordinator.image.clone(), coordinator.stored_hash("g"));
+    coordinator.apply_delta(|delta| {
+        _ = delta.add_partition(ORDERS, 3, &[1]).register_broker(1, Some("moved"));
+    });
+    let from_older_image = coordinator.subscriptions.metadata_hash("g", &older);
     assert_eq!(from_older_image.as_i64(), older_hash);
-    assert_eq!(it.cached_hash("orders"), None);
-    assert!(it.heartbeat_bumps_epoch("g"));
-    assert_eq!(it.cached_hash("orders"), Some(it.topic_hash("orders")));
-    assert_ne!(it.stored_hash("g"), older_hash);
+    assert_eq!(coordinator.cached_hash("orders"), None);
+    assert!(coordinator.heartbeat_bumps_epoch("g"));
+    assert_eq!(coordinator.cached_hash("orders"), Some(coordinator.topic_hash("orders")));
+    assert_ne!(coordinator.stored_hash("g"), older_hash);
 }
 
 #[cfg(feature = "serde")]
 #[test]
 fn stored_metadata_stays_readable() {
-    let mut group = refreshed();
+    let mut group = refreshed_group();
     group.load(4, MetadataHash::from_i64(-7));
-    crate::stored::assert_serde_format(&group.export(), include_str!("metadata.json"));
+    crate::serde_check::assert_serde_format(&group.export(), include_str!("metadata.json"));
     let new = GroupMetadata::new(1, MetadataHash::NONE).export();
     let string =
         r#"{"V1": {"epoch": 1, "metadata_hash": 0, "deadline": null, "is_refresh_lost": false}}"#;
-    crate::stored::assert_serde_format(&new, string);
+    crate::serde_check::assert_serde_format(&new, string);
 }

@@ -9,7 +9,7 @@ use kafka_coordination::{Monotonic, RequestId, SeededRandom, Timestamp};
 /// The key and value of the metadata record of an empty streams group "a".
 const STREAMS_GROUP: (&[u8], &[u8]) = (b"\0\x11\0\x01a", b"\0\0");
 
-fn listed(groups: &GroupCoordinator) -> Vec<String> {
+fn list_groups(groups: &GroupCoordinator) -> Vec<String> {
     let all = GroupFilter::default();
     let groups = groups.list(&all).unwrap();
     groups.map(|group| format!("{}: {}", group.group_id, group.group_type)).collect()
@@ -26,7 +26,7 @@ fn a_deleted_streams_group_stays_deleted_after_a_failover() {
     let mut groups = GroupCoordinator::new(GroupConfig::default());
     groups.replay(STREAMS_GROUP.0, Some(STREAMS_GROUP.1)).unwrap();
     groups.loaded(env);
-    assert_eq!(listed(&groups), ["a: streams"]);
+    assert_eq!(list_groups(&groups), ["a: streams"]);
 
     groups.delete_groups(RequestId(1), &["a"], env);
     let Some(GroupEffect::Append(write)) = groups.poll_effect() else {
@@ -40,23 +40,23 @@ fn a_deleted_streams_group_stays_deleted_after_a_failover() {
         Some(GroupEffect::Answer { request: RequestId(1), answer: response })
     );
 
-    let mut next = GroupCoordinator::new(GroupConfig::default());
-    next.replay(STREAMS_GROUP.0, Some(STREAMS_GROUP.1)).unwrap();
+    let mut next_coordinator = GroupCoordinator::new(GroupConfig::default());
+    next_coordinator.replay(STREAMS_GROUP.0, Some(STREAMS_GROUP.1)).unwrap();
     for (key, value) in write.records() {
-        next.replay(key, value).unwrap();
+        next_coordinator.replay(key, value).unwrap();
     }
-    next.loaded(env);
-    assert_eq!(listed(&next), Vec::<String>::new());
+    next_coordinator.loaded(env);
+    assert_eq!(list_groups(&next_coordinator), Vec::<String>::new());
 }
 
 #[test]
 fn all_records_of_share_and_streams_groups_are_valid_and_reserve_the_id() {
-    let of_groups = [(12, "share"), (15, "share"), (20, "streams"), (23, "streams")];
-    let of_members = [(13, "share"), (14, "share"), (21, "streams"), (22, "streams")];
-    let keys = of_groups
+    let group_key_types = [(12, "share"), (15, "share"), (20, "streams"), (23, "streams")];
+    let member_key_types = [(13, "share"), (14, "share"), (21, "streams"), (22, "streams")];
+    let keys = group_key_types
         .map(|it| (it, &b""[..]))
         .into_iter()
-        .chain(of_members.map(|it| (it, &b"\0\x01m"[..])));
+        .chain(member_key_types.map(|it| (it, &b"\0\x01m"[..])));
     for ((key_type, group_type), member) in keys {
         let key = [&[0, key_type, 0, 1, b'a'], member].concat();
         let mut groups = GroupCoordinator::new(GroupConfig::default());
@@ -71,6 +71,6 @@ fn all_records_of_share_and_streams_groups_are_valid_and_reserve_the_id() {
             image: &ClusterImage::new(),
             random: &mut SeededRandom::new(1),
         });
-        assert_eq!(listed(&groups), [format!("a: {group_type}")]);
+        assert_eq!(list_groups(&groups), [format!("a: {group_type}")]);
     }
 }

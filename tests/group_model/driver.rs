@@ -16,7 +16,7 @@ pub(crate) struct Driver {
     pub(crate) subscriptions: Subscriptions,
     pub(crate) groups: BTreeMap<&'static str, GroupMetadata>,
     /// The subscribed topic names of each group.
-    pub(crate) names: BTreeMap<&'static str, BTreeSet<&'static str>>,
+    pub(crate) topic_names: BTreeMap<&'static str, BTreeSet<&'static str>>,
     pub(crate) now: i64,
     /// Whether any write of a subscription has failed so far.
     pub(crate) has_rolled_back: bool,
@@ -26,18 +26,18 @@ pub(crate) struct Driver {
 #[derive(Clone, Debug)]
 pub(crate) enum StepOutcome {
     /// The metadata image changed, and these groups were returned for a refresh.
-    Changed {
+    ImageChanged {
         to_refresh: Vec<String>,
     },
-    /// A group refreshed its metadata hash. `failed` is whether the write was rolled back.
+    /// A group refreshed its metadata hash. `write_failed` is whether the write was rolled back.
     Refreshed {
         group: &'static str,
         change: GroupChange,
         update: GroupUpdate,
-        failed: bool,
+        write_failed: bool,
     },
     /// A heartbeat needed no refresh.
-    Idle,
+    NoRefresh,
     Other,
 }
 
@@ -51,7 +51,7 @@ pub(crate) fn run(
         image: ClusterImage::new(),
         subscriptions: Subscriptions::new(9),
         groups: BTreeMap::new(),
-        names: BTreeMap::new(),
+        topic_names: BTreeMap::new(),
         now: 0,
         has_rolled_back: false,
     };
@@ -69,8 +69,8 @@ impl Driver {
     }
 
     /// Returns the subscribed topic names of a group.
-    pub(crate) fn names(&self, group: &str) -> impl Iterator<Item = &'static str> {
-        self.names.get(group).into_iter().flatten().copied()
+    pub(crate) fn topic_names(&self, group: &str) -> impl Iterator<Item = &'static str> {
+        self.topic_names.get(group).into_iter().flatten().copied()
     }
 
     fn apply_operation(&mut self, operation: &Operation) -> StepOutcome {
@@ -82,7 +82,7 @@ impl Driver {
                 let to_refresh = to_refresh.map(String::from).collect();
                 self.request_refreshes(to_refresh)
             }
-            Operation::Unchanged(name) => {
+            Operation::UpdateWithoutHashChange(name) => {
                 let to_refresh = self.subscriptions.on_metadata_update([*name], &[], &self.image);
                 let to_refresh = to_refresh.map(String::from).collect();
                 self.request_refreshes(to_refresh)
@@ -94,21 +94,24 @@ impl Driver {
                     self.subscriptions.refresh_all(&self.image).map(String::from).collect();
                 self.request_refreshes(to_refresh)
             }
-            Operation::Subscribe { group, names, fails } => self.subscribe(group, names, *fails),
-            Operation::Heartbeat { group, fails } => self.heartbeat(group, *fails),
+            Operation::Subscribe { group, topic_names, write_fails } => {
+                self.subscribe(group, topic_names, *write_fails)
+            }
+            Operation::Heartbeat { group, write_fails } => self.heartbeat(group, *write_fails),
             Operation::Leave { group } => self.leave(group),
-            Operation::Reload => {
+            Operation::Failover => {
                 let exported: Vec<_> = self.subscriptions.export().collect();
                 self.subscriptions =
                     Subscriptions::import(self.now.cast_unsigned(), exported).unwrap();
-                let none = self.subscriptions.on_metadata_update([], &[], &self.image).count();
-                assert_eq!(none, 0);
+                let groups_to_refresh =
+                    self.subscriptions.on_metadata_update([], &[], &self.image).count();
+                assert_eq!(groups_to_refresh, 0);
                 for metadata in self.groups.values_mut() {
                     *metadata = GroupMetadata::new(metadata.epoch(), metadata.metadata_hash());
                 }
                 StepOutcome::Other
             }
-            Operation::Wait(ms) => {
+            Operation::AdvanceClock(ms) => {
                 self.now += ms;
                 StepOutcome::Other
             }
@@ -119,55 +122,60 @@ impl Driver {
         for group in &to_refresh {
             self.groups.get_mut(group.as_str()).unwrap().request_refresh();
         }
-        StepOutcome::Changed { to_refresh }
+        StepOutcome::ImageChanged { to_refresh }
     }
 
     fn subscribe(
         &mut self,
         group: &'static str,
-        names: &[&'static str],
-        fails: bool,
+        topic_names: &[&'static str],
+        write_fails: bool,
     ) -> StepOutcome {
         let new = GroupMetadata::new(1, MetadataHash::NONE);
         let metadata = *self.groups.entry(group).or_insert(new);
-        self.subscriptions.subscribe(group, names);
-        let outcome = self.refresh(group, GroupChange::Changed, fails);
-        if fails {
-            let before = self.names.get(group).cloned().unwrap_or_default();
+        self.subscriptions.subscribe(group, topic_names);
+        let outcome = self.refresh(group, GroupChange::Changed, write_fails);
+        if write_fails {
+            let before = self.topic_names.get(group).cloned().unwrap_or_default();
             self.subscriptions.roll_back(group, before);
             self.groups.get_mut(group).unwrap().load(metadata.epoch(), metadata.metadata_hash());
             self.has_rolled_back = true;
         } else {
-            self.names.insert(group, names.iter().copied().collect());
+            self.topic_names.insert(group, topic_names.iter().copied().collect());
         }
         outcome
     }
 
-    fn heartbeat(&mut self, group: &'static str, fails: bool) -> StepOutcome {
+    fn heartbeat(&mut self, group: &'static str, write_fails: bool) -> StepOutcome {
         let Some(&metadata) = self.groups.get(group) else { return StepOutcome::Other };
         if !metadata.has_expired(self.now()) {
-            return StepOutcome::Idle;
+            return StepOutcome::NoRefresh;
         }
-        let outcome = self.refresh(group, GroupChange::Unchanged, fails);
-        if fails {
+        let outcome = self.refresh(group, GroupChange::Unchanged, write_fails);
+        if write_fails {
             self.groups.get_mut(group).unwrap().load(metadata.epoch(), metadata.metadata_hash());
         }
         outcome
     }
 
-    fn refresh(&mut self, group: &'static str, change: GroupChange, failed: bool) -> StepOutcome {
+    fn refresh(
+        &mut self,
+        group: &'static str,
+        change: GroupChange,
+        write_failed: bool,
+    ) -> StepOutcome {
         let now = self.now();
         let hash = self.subscriptions.metadata_hash(group, &self.image);
         let metadata = self.groups.get_mut(group).unwrap();
         let update = metadata.decide_refresh(hash, change, now).unwrap();
         metadata.commit(update).unwrap();
-        StepOutcome::Refreshed { group, change, update, failed }
+        StepOutcome::Refreshed { group, change, update, write_failed }
     }
 
     fn leave(&mut self, group: &'static str) -> StepOutcome {
         let Some(metadata) = self.groups.get_mut(group) else { return StepOutcome::Other };
         self.subscriptions.remove(group);
-        self.names.remove(group);
+        self.topic_names.remove(group);
         let update = metadata.decide_leave(Some(MetadataHash::NONE)).unwrap();
         metadata.commit(update).unwrap();
         StepOutcome::Other

@@ -1,7 +1,8 @@
-//! Which inputs affect topic and metadata hashes.
+//! Which inputs affect topic and metadata hashes. A test named `th_N_...` checks invariant TH-N of
+//! `invariants.rs`.
 
 use crate::cases::cases;
-use crate::operation::{NAMES, change, delta};
+use crate::operation::{TOPIC_NAMES, change, delta};
 use crate::reference;
 use kafka_coordination::TopicId;
 use kafka_coordination::group::{MetadataHash, TopicHash, TopicHasher};
@@ -17,14 +18,14 @@ proptest! {
     #[test]
     fn th_1_equal_images_have_equal_hashes_whatever_deltas_built_them(
         deltas in vec(vec(change(), 1..10), 1..8),
-        reverses in any::<bool>(),
+        reverses_topics in any::<bool>(),
     ) {
         let mut image = ClusterImage::new();
         for changes in &deltas {
             let delta = delta(&image, changes);
             image.apply(&delta).unwrap();
         }
-        let copy = rebuilt(&image, reverses);
+        let copy = rebuilt(&image, reverses_topics);
         let mut hasher = TopicHasher::new();
         for topic in image.topics() {
             let expected = reference::topic_hash(&image, topic.name()).unwrap();
@@ -64,10 +65,10 @@ proptest! {
 }
 
 /// Rebuilds the same cluster topic by topic, with each replica list reversed.
-fn rebuilt(image: &ClusterImage, reverses: bool) -> ClusterImage {
+fn rebuilt(image: &ClusterImage, reverses_topics: bool) -> ClusterImage {
     let mut copy = ClusterImage::new();
     let mut topics: Vec<TopicView<'_>> = image.topics().collect();
-    if reverses {
+    if reverses_topics {
         topics.reverse();
     }
     for topic in topics {
@@ -115,27 +116,30 @@ struct RandomTopic {
     id: u128,
     name: usize,
     partitions: Vec<Vec<i32>>,
-    source: Pcg32,
+    rng: Pcg32,
 }
 
 impl RandomTopic {
-    fn below(&mut self, bound: usize) -> usize {
-        usize::try_from(self.source.next_u32()).unwrap() % bound
+    fn next_below(&mut self, bound: usize) -> usize {
+        usize::try_from(self.rng.next_u32()).unwrap() % bound
     }
 
     fn broker(&mut self) -> i32 {
-        i32::try_from(self.below(4)).unwrap()
+        i32::try_from(self.next_below(4)).unwrap()
     }
 
     /// Changes one input of the hash: the id, the name, the partition count, or a partition's
     /// racks.
     fn change(&mut self) {
-        let at = self.below(self.partitions.len().max(1));
-        match self.below(6) {
-            0 => self.id ^= 1 << self.below(128),
-            1 => self.name = (self.name + 1 + self.below(NAMES.len() - 1)) % NAMES.len(),
+        let at = self.next_below(self.partitions.len().max(1));
+        match self.next_below(6) {
+            0 => self.id ^= 1 << self.next_below(128),
+            1 => {
+                self.name =
+                    (self.name + 1 + self.next_below(TOPIC_NAMES.len() - 1)) % TOPIC_NAMES.len();
+            }
             2 if self.partitions.len() < 3 => {
-                let brokers = (0..self.below(3)).map(|_| self.broker()).collect();
+                let brokers = (0..self.next_below(3)).map(|_| self.broker()).collect();
                 self.partitions.push(brokers);
             }
             2 | 3 if !self.partitions.is_empty() => _ = self.partitions.pop(),
@@ -157,14 +161,17 @@ impl RandomTopic {
 /// Checks a million pairs of topics that differ in one input of the hash.
 #[test]
 fn th_2_any_change_changes_the_topic_hash() {
-    let source = Pcg32::seed_from_u64(crate::seed::seed());
-    let mut topic = RandomTopic { id: 1, name: 0, partitions: Vec::new(), source };
+    let rng = Pcg32::seed_from_u64(crate::seed::seed());
+    let mut topic = RandomTopic { id: 1, name: 0, partitions: Vec::new(), rng };
     let mut hasher = TopicHasher::new();
     let mut before = None;
     for step in 0..1_000_000 {
         topic.change();
-        let view =
-            TopicView::new(TopicId::from_u128(topic.id), NAMES[topic.name], &topic.partitions);
+        let view = TopicView::new(
+            TopicId::from_u128(topic.id),
+            TOPIC_NAMES[topic.name],
+            &topic.partitions,
+        );
         let hash = Some(hasher.topic_hash(&FourRacks, view));
         assert_ne!(hash, before, "step {step}: {view:?} {:?}", topic.partitions);
         before = hash;

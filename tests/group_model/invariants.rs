@@ -22,7 +22,7 @@
 
 use crate::cases::cases;
 use crate::driver::{Driver, StepOutcome, run};
-use crate::operation::{GROUPS, NAMES, operations};
+use crate::operation::{GROUPS, TOPIC_NAMES, operations};
 use crate::reference;
 use kafka_coordination::TopicName;
 use kafka_coordination::group::{
@@ -33,8 +33,8 @@ use proptest::prelude::*;
 use std::collections::BTreeSet;
 
 /// The metadata hash of a group, computed by the reference implementation.
-fn reference(driver: &Driver, group: &str) -> i64 {
-    reference::metadata_hash(&driver.image, driver.names(group))
+fn reference_hash(driver: &Driver, group: &str) -> i64 {
+    reference::metadata_hash(&driver.image, driver.topic_names(group))
 }
 
 proptest! {
@@ -65,19 +65,19 @@ proptest! {
     #[test]
     fn th_6_the_topic_index_is_the_inverse_of_the_group_index(operations in operations()) {
         run(&operations, |_, _, driver| {
-            for name in NAMES {
-                let expected = GROUPS.iter().copied().filter(|group| driver.names(group).any(|it| it == name));
+            for name in TOPIC_NAMES {
+                let expected = GROUPS.iter().copied().filter(|group| driver.topic_names(group).any(|it| it == name));
                 let groups: BTreeSet<_> = driver.subscriptions.groups(name).collect();
                 prop_assert_eq!(groups, expected.collect::<BTreeSet<_>>());
                 prop_assert_eq!(driver.subscriptions.groups(name).count(), driver.subscriptions.groups(name).collect::<BTreeSet<_>>().len());
             }
             for group in GROUPS {
                 let topics: Vec<_> = driver.subscriptions.topics(group).map(TopicName::as_str).collect();
-                let mut expected: Vec<_> = driver.names(group).collect();
+                let mut expected: Vec<_> = driver.topic_names(group).collect();
                 expected.sort_by_key(|name| name.encode_utf16().collect::<Vec<_>>());
                 prop_assert_eq!(topics, expected);
             }
-            let subscribed = GROUPS.iter().filter(|group| driver.names(group).next().is_some());
+            let subscribed = GROUPS.iter().filter(|group| driver.topic_names(group).next().is_some());
             prop_assert_eq!(driver.subscriptions.group_count(), subscribed.count());
             Ok(())
         })?;
@@ -86,7 +86,7 @@ proptest! {
     #[test]
     fn th_7_a_heartbeat_changes_both_epoch_and_hash_or_neither(operations in operations()) {
         run(&operations, |before, outcome, driver| {
-            let StepOutcome::Refreshed { group, change, update, failed: false } = outcome else { return Ok(()) };
+            let StepOutcome::Refreshed { group, change, update, write_failed: false } = outcome else { return Ok(()) };
             let Some(old) = before.groups.get(group) else { return Ok(()) };
             let new = driver.groups[group];
             // A new subscription bumps the epoch whatever the hash.
@@ -105,7 +105,7 @@ proptest! {
     #[test]
     fn th_8_a_refresh_lasts_up_to_its_deadline(operations in operations()) {
         run(&operations, |_, outcome, driver| {
-            let StepOutcome::Refreshed { group, failed: false, .. } = outcome else { return Ok(()) };
+            let StepOutcome::Refreshed { group, write_failed: false, .. } = outcome else { return Ok(()) };
             let metadata = driver.groups[group];
             prop_assert!(!metadata.has_expired(driver.now()));
             let deadline = metadata.deadline().unwrap();
@@ -119,7 +119,7 @@ proptest! {
     #[test]
     fn th_9_a_rolled_back_hash_is_expired_until_it_is_recomputed(operations in operations()) {
         run(&operations, |_, outcome, driver| {
-            let StepOutcome::Refreshed { group, update, failed: true, .. } = outcome else { return Ok(()) };
+            let StepOutcome::Refreshed { group, update, write_failed: true, .. } = outcome else { return Ok(()) };
             if !update.is_bump() {
                 return Ok(());
             }
@@ -145,14 +145,14 @@ proptest! {
             // The state of a group's record, and whether its topics have changed since the write.
             let mut records = Vec::new();
             match outcome {
-                StepOutcome::Refreshed { group, failed: false, .. } => {
+                StepOutcome::Refreshed { group, write_failed: false, .. } => {
                     records.push((*group, driver.groups[group], false));
                 }
                 // Groups without a pending refresh were up to date with the previous image.
-                StepOutcome::Changed { .. } => {
+                StepOutcome::ImageChanged { .. } => {
                     for (&group, &stored) in &before.groups {
                         if !stored.has_expired(before.now()) {
-                            let has_changed = reference(before, group) != reference(driver, group);
+                            let has_changed = reference_hash(before, group) != reference_hash(driver, group);
                             records.push((group, stored, has_changed));
                         }
                     }
@@ -161,7 +161,7 @@ proptest! {
             }
             for (group, stored, has_changed) in records {
                 let mut subscriptions = Subscriptions::new(1);
-                subscriptions.subscribe(group, driver.names(group));
+                subscriptions.subscribe(group, driver.topic_names(group));
                 let loaded = GroupMetadata::new(stored.epoch(), stored.metadata_hash());
                 prop_assert!(loaded.has_expired(driver.now()));
                 let hash = subscriptions.metadata_hash(group, &driver.image);
@@ -176,7 +176,7 @@ proptest! {
     fn th_11_the_hash_is_0_if_and_only_if_no_topic_exists(operations in operations()) {
         run(&operations, |_, _, driver| {
             for group in GROUPS {
-                let exists = driver.names(group).any(|name| driver.image.topic_by_name(name).is_some());
+                let exists = driver.topic_names(group).any(|name| driver.image.topic_by_name(name).is_some());
                 let hash = driver.subscriptions.metadata_hash(group, &driver.image);
                 prop_assert_eq!(hash == MetadataHash::NONE, !exists);
             }
@@ -187,13 +187,13 @@ proptest! {
     #[test]
     fn th_12_the_hash_equals_the_reference(operations in operations()) {
         run(&operations, |_, outcome, driver| {
-            if let StepOutcome::Refreshed { group, update, failed: false, .. } = outcome {
-                prop_assert_eq!(update.metadata_hash().as_i64(), reference(driver, group));
+            if let StepOutcome::Refreshed { group, update, write_failed: false, .. } = outcome {
+                prop_assert_eq!(update.metadata_hash().as_i64(), reference_hash(driver, group));
             }
             // A group that needs no refresh also has the reference hash.
             for (group, metadata) in &driver.groups {
                 if !metadata.has_expired(driver.now()) {
-                    prop_assert_eq!(metadata.metadata_hash().as_i64(), reference(driver, group), "{}", group);
+                    prop_assert_eq!(metadata.metadata_hash().as_i64(), reference_hash(driver, group), "{}", group);
                 }
             }
             Ok(())
@@ -203,13 +203,13 @@ proptest! {
     #[test]
     fn th_13_each_affected_group_is_returned_once(operations in operations()) {
         run(&operations, |before, outcome, driver| {
-            let StepOutcome::Changed { to_refresh } = outcome else { return Ok(()) };
-            let once: BTreeSet<&str> = to_refresh.iter().map(String::as_str).collect();
-            prop_assert_eq!(once.len(), to_refresh.len());
+            let StepOutcome::ImageChanged { to_refresh } = outcome else { return Ok(()) };
+            let distinct_groups: BTreeSet<&str> = to_refresh.iter().map(String::as_str).collect();
+            prop_assert_eq!(distinct_groups.len(), to_refresh.len());
             for group in GROUPS {
-                let mut names = driver.names(group);
-                let differs = names.any(|name| reference::topic_hash(&before.image, name) != reference::topic_hash(&driver.image, name));
-                prop_assert!(!differs || once.contains(group), "{} was not returned", group);
+                let mut topic_names = driver.topic_names(group);
+                let differs = topic_names.any(|name| reference::topic_hash(&before.image, name) != reference::topic_hash(&driver.image, name));
+                prop_assert!(!differs || distinct_groups.contains(group), "{} was not returned", group);
             }
             Ok(())
         })?;

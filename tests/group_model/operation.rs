@@ -1,4 +1,4 @@
-//! Random operations, generated from so few values that they often collide.
+//! Random operations, generated from so few names and ids that they often affect the same entity.
 
 use kafka_coordination::TopicId;
 use kafka_coordination::metadata::{ClusterImage, ImageDelta, MetadataImage, TopicView};
@@ -6,87 +6,87 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
 
-pub(crate) const NAMES: [&str; 6] = ["a", "ab", "b", "\u{ffff}", "\u{1f600}", "internal"];
+pub(crate) const TOPIC_NAMES: [&str; 6] = ["a", "ab", "b", "\u{ffff}", "\u{1f600}", "internal"];
 pub(crate) const GROUPS: [&str; 4] = ["g", "h", "i", "j"];
 const RACKS: [&str; 6] = ["", "r", "s", "rs", "\u{fffd}", "\u{10000}"];
 /// Some ids collide in the 64-bit broker mask, and some in the 1024-slot rack table.
 const BROKERS: [i32; 6] = [0, 1, 2, 64, 65, 1024];
 
-/// An operation.
+/// An operation on the cluster metadata or on a group.
 #[derive(Clone, Debug)]
 pub(crate) enum Operation {
     /// A metadata delta is applied.
-    Delta(Vec<Change>),
+    Delta(Vec<MetadataChange>),
     /// A metadata update that does not affect the topic's hash.
-    Unchanged(&'static str),
+    UpdateWithoutHashChange(&'static str),
     /// A delta is applied without being reported, and all groups are refreshed.
-    UnreportedDelta(Vec<Change>),
+    UnreportedDelta(Vec<MetadataChange>),
     /// Members join, leave or change their subscription; the write may fail.
     Subscribe {
         group: &'static str,
-        names: Vec<&'static str>,
-        fails: bool,
+        topic_names: Vec<&'static str>,
+        write_fails: bool,
     },
     /// A heartbeat that changes no subscription; the write may fail.
     Heartbeat {
         group: &'static str,
-        fails: bool,
+        write_fails: bool,
     },
     /// The last members leave.
     Leave {
         group: &'static str,
     },
     /// The coordinator fails over.
-    Reload,
-    Wait(i64),
+    Failover,
+    AdvanceClock(i64),
 }
 
 /// A metadata change. It is skipped if it is invalid for the image.
 #[derive(Clone, Debug)]
-pub(crate) enum Change {
-    Create { id: u128, name: &'static str },
-    Delete { id: u128 },
-    Add { id: u128, replicas: Vec<i32> },
-    Move { id: u128, partition: i32, replicas: Vec<i32> },
-    Register { broker: i32, rack: Option<&'static str> },
-    Unregister { broker: i32 },
+pub(crate) enum MetadataChange {
+    CreateTopic { id: u128, name: &'static str },
+    DeleteTopic { id: u128 },
+    AddPartition { id: u128, replicas: Vec<i32> },
+    ReassignPartition { id: u128, partition: i32, replicas: Vec<i32> },
+    RegisterBroker { broker: i32, rack: Option<&'static str> },
+    UnregisterBroker { broker: i32 },
 }
 
-pub(crate) fn change() -> impl Strategy<Value = Change> {
+pub(crate) fn change() -> impl Strategy<Value = MetadataChange> {
     let id = || 1_u128..6;
     let replicas = || proptest::sample::subsequence(BROKERS.to_vec(), 0..4).prop_shuffle();
     let rack = proptest::option::weighted(0.8, select(RACKS.to_vec()));
     prop_oneof![
-        3 => (id(), select(NAMES.to_vec())).prop_map(|(id, name)| Change::Create { id, name }),
-        1 => id().prop_map(|id| Change::Delete { id }),
-        4 => (id(), replicas()).prop_map(|(id, replicas)| Change::Add { id, replicas }),
+        3 => (id(), select(TOPIC_NAMES.to_vec())).prop_map(|(id, name)| MetadataChange::CreateTopic { id, name }),
+        1 => id().prop_map(|id| MetadataChange::DeleteTopic { id }),
+        4 => (id(), replicas()).prop_map(|(id, replicas)| MetadataChange::AddPartition { id, replicas }),
         2 => (id(), 0..3, replicas())
-            .prop_map(|(id, partition, replicas)| Change::Move { id, partition, replicas }),
-        3 => (select(BROKERS.to_vec()), rack).prop_map(|(broker, rack)| Change::Register { broker, rack }),
-        1 => select(BROKERS.to_vec()).prop_map(|broker| Change::Unregister { broker }),
+            .prop_map(|(id, partition, replicas)| MetadataChange::ReassignPartition { id, partition, replicas }),
+        3 => (select(BROKERS.to_vec()), rack).prop_map(|(broker, rack)| MetadataChange::RegisterBroker { broker, rack }),
+        1 => select(BROKERS.to_vec()).prop_map(|broker| MetadataChange::UnregisterBroker { broker }),
     ]
 }
 
 pub(crate) fn operations() -> impl Strategy<Value = Vec<Operation>> {
     let group = || select(GROUPS.to_vec());
-    let fails = || proptest::bool::weighted(0.2);
-    let names = vec(select(NAMES.to_vec()), 0..4);
+    let write_fails = || proptest::bool::weighted(0.2);
+    let topic_names = vec(select(TOPIC_NAMES.to_vec()), 0..4);
     let operation = prop_oneof![
         6 => vec(change(), 1..8).prop_map(Operation::Delta),
-        1 => select(NAMES.to_vec()).prop_map(Operation::Unchanged),
+        1 => select(TOPIC_NAMES.to_vec()).prop_map(Operation::UpdateWithoutHashChange),
         1 => vec(change(), 1..4).prop_map(Operation::UnreportedDelta),
-        4 => (group(), names, fails())
-            .prop_map(|(group, names, fails)| Operation::Subscribe { group, names, fails }),
-        6 => (group(), fails()).prop_map(|(group, fails)| Operation::Heartbeat { group, fails }),
+        4 => (group(), topic_names, write_fails())
+            .prop_map(|(group, topic_names, write_fails)| Operation::Subscribe { group, topic_names, write_fails }),
+        6 => (group(), write_fails()).prop_map(|(group, write_fails)| Operation::Heartbeat { group, write_fails }),
         1 => group().prop_map(|group| Operation::Leave { group }),
-        1 => Just(Operation::Reload),
-        1 => prop_oneof![Just(1), Just(2_147_483_646), Just(2_147_483_647)].prop_map(Operation::Wait),
+        1 => Just(Operation::Failover),
+        1 => prop_oneof![Just(1), Just(2_147_483_646), Just(2_147_483_647)].prop_map(Operation::AdvanceClock),
     ];
     vec(operation, 1..40)
 }
 
 /// Builds a delta from the changes that are valid for the image.
-pub(crate) fn delta(image: &ClusterImage, changes: &[Change]) -> ImageDelta {
+pub(crate) fn delta(image: &ClusterImage, changes: &[MetadataChange]) -> ImageDelta {
     let mut delta = ImageDelta::new(image.offset() + 1);
     for change in changes {
         let mut extended = delta.clone();
@@ -102,22 +102,26 @@ fn add_change(
     extended: &mut ImageDelta,
     image: &ClusterImage,
     so_far: &ImageDelta,
-    change: &Change,
+    change: &MetadataChange,
 ) {
     match change {
-        Change::Create { id, name } => _ = extended.create_topic(TopicId::from_u128(*id), *name),
-        Change::Delete { id } => _ = extended.delete_topic(TopicId::from_u128(*id)),
-        Change::Add { id, replicas } => {
+        MetadataChange::CreateTopic { id, name } => {
+            _ = extended.create_topic(TopicId::from_u128(*id), *name);
+        }
+        MetadataChange::DeleteTopic { id } => _ = extended.delete_topic(TopicId::from_u128(*id)),
+        MetadataChange::AddPartition { id, replicas } => {
             let id = TopicId::from_u128(*id);
             let mut image = image.clone();
             image.apply(so_far).unwrap();
             let next = image.topic_by_id(id).map_or(0, TopicView::partition_count);
             extended.add_partition(id, next, replicas);
         }
-        Change::Move { id, partition, replicas } => {
+        MetadataChange::ReassignPartition { id, partition, replicas } => {
             extended.set_replicas(TopicId::from_u128(*id), *partition, replicas);
         }
-        Change::Register { broker, rack } => _ = extended.register_broker(*broker, *rack),
-        Change::Unregister { broker } => _ = extended.unregister_broker(*broker),
+        MetadataChange::RegisterBroker { broker, rack } => {
+            _ = extended.register_broker(*broker, *rack);
+        }
+        MetadataChange::UnregisterBroker { broker } => _ = extended.unregister_broker(*broker),
     }
 }

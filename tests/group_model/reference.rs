@@ -1,5 +1,5 @@
-//! A reference implementation of the hashes: no tables, no caches, and the bytes concatenated
-//! plainly.
+//! A reference implementation of the topic and metadata hashes (KIP-1101). It concatenates the
+//! input bytes, and uses no lookup tables or caches.
 
 use kafka_coordination::TopicId;
 use kafka_coordination::metadata::MetadataImage;
@@ -48,12 +48,12 @@ pub(crate) fn topic_hash(image: &impl MetadataImage, name: &str) -> Option<i64> 
 /// The metadata hash of these topics.
 pub(crate) fn metadata_hash<'a>(
     image: &impl MetadataImage,
-    names: impl IntoIterator<Item = &'a str>,
+    topic_names: impl IntoIterator<Item = &'a str>,
 ) -> i64 {
-    let mut names: Vec<&str> = names.into_iter().collect();
-    names.sort_by_key(|name| name.encode_utf16().collect::<Vec<_>>());
-    names.dedup();
-    let hashes = names.into_iter().filter_map(|name| topic_hash(image, name));
+    let mut topic_names: Vec<&str> = topic_names.into_iter().collect();
+    topic_names.sort_by_key(|name| name.encode_utf16().collect::<Vec<_>>());
+    topic_names.dedup();
+    let hashes = topic_names.into_iter().filter_map(|name| topic_hash(image, name));
     let bytes: Vec<u8> = hashes.flat_map(i64::to_le_bytes).collect();
     if bytes.is_empty() { 0 } else { twox_hash::XxHash3_64::oneshot(&bytes).cast_signed() }
 }

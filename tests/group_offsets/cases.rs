@@ -1,5 +1,5 @@
-//! Individual cases: commit validation, the errors that a client receives, and deviations from
-//! Kafka.
+//! Individual cases of committed offsets: commit validation, the errors that a client receives, and
+//! deviations from Kafka.
 
 use kafka_coordination::group::offsets::{
     Caller, ClassicState, ClassicView, CommitOffsets, ConsumerView, ExpiryBase, FetchOffsets,
@@ -11,7 +11,7 @@ use kafka_coordination::{ErrorCode, Monotonic, RequestId, Timestamp, TopicId};
 
 const NOW: Monotonic = Monotonic::from_millis(0);
 
-fn at(ms: i64) -> Timestamp {
+fn at_ms(ms: i64) -> Timestamp {
     Timestamp::from_millis(ms)
 }
 
@@ -24,16 +24,16 @@ fn offset(partition: i32, offset: i64) -> OffsetToCommit<'static> {
     OffsetToCommit { topic, topic_id, partition, offset, leader_epoch: None, metadata: "" }
 }
 
-fn loaded(config: OffsetsConfig) -> Offsets {
+fn loaded_offsets(config: OffsetsConfig) -> Offsets {
     let mut offsets = Offsets::new(config);
     offsets.loaded();
     offsets
 }
 
 /// Commits without a member id.
-fn commit(offsets: &mut Offsets, request: u64, parts: &[OffsetToCommit<'_>], time: Timestamp) {
+fn commit(offsets: &mut Offsets, request: u64, partitions: &[OffsetToCommit<'_>], time: Timestamp) {
     let (group_id, caller) = ("g", caller(9, "", -1));
-    let commit = CommitOffsets { group_id, caller, retention_ms: None, offsets: parts };
+    let commit = CommitOffsets { group_id, caller, retention_ms: None, offsets: partitions };
     offsets.commit(RequestId(request), &commit, None, NOW, time);
 }
 
@@ -42,7 +42,7 @@ fn fetch(offsets: &mut Offsets, request: u64, require_stable: bool) {
     let partitions = Some(&[OffsetToFetch { topic: "x", topic_id, partition: 0 }][..]);
     let (group_id, member_id) = ("g", None);
     let fetch = FetchOffsets { group_id, member_id, epoch: -1, require_stable, partitions };
-    offsets.fetch(RequestId(request), &fetch, None, NOW, at(0));
+    offsets.fetch(RequestId(request), &fetch, None, NOW, at_ms(0));
 }
 
 fn response_of(effect: Option<OffsetsEffect>) -> (u64, OffsetsAnswer) {
@@ -62,9 +62,9 @@ fn fetched(offset: Option<i64>) -> OffsetsAnswer {
 }
 
 #[test]
-fn a_plain_fetch_returns_what_is_replicated_and_a_stable_one_waits() {
-    let mut offsets = loaded(OffsetsConfig::default());
-    commit(&mut offsets, 1, &[offset(0, 5)], at(0));
+fn a_fetch_returns_the_replicated_offset_and_waits_only_with_require_stable() {
+    let mut offsets = loaded_offsets(OffsetsConfig::default());
+    commit(&mut offsets, 1, &[offset(0, 5)], at_ms(0));
     let Some(OffsetsEffect::Append(write)) = offsets.poll_effect() else { panic!("no write") };
     fetch(&mut offsets, 2, false);
     assert_eq!(response_of(offsets.poll_effect()), (2, fetched(None)));
@@ -80,9 +80,9 @@ fn a_plain_fetch_returns_what_is_replicated_and_a_stable_one_waits() {
 }
 
 #[test]
-fn a_plain_fetch_sees_each_committed_value_of_an_offset_that_keeps_changing() {
-    let mut offsets = loaded(OffsetsConfig::default());
-    let next = |offsets: &mut Offsets| loop {
+fn a_fetch_sees_each_replicated_value_of_an_offset_that_keeps_changing() {
+    let mut offsets = loaded_offsets(OffsetsConfig::default());
+    let next_write = |offsets: &mut Offsets| loop {
         match offsets.poll_effect() {
             Some(OffsetsEffect::Append(write)) => return write.id(),
             Some(_) => {}
@@ -90,7 +90,7 @@ fn a_plain_fetch_sees_each_committed_value_of_an_offset_that_keeps_changing() {
         }
     };
     let delete = |offsets: &mut Offsets| {
-        offsets.delete(RequestId(0), "g", &[("x", 0)], None, NOW, at(0));
+        offsets.delete(RequestId(0), "g", &[("x", 0)], None, NOW, at_ms(0));
     };
     let assert_fetches = |offsets: &mut Offsets, expected| {
         fetch(offsets, 9, false);
@@ -100,19 +100,19 @@ fn a_plain_fetch_sees_each_committed_value_of_an_offset_that_keeps_changing() {
         });
         assert_eq!(seen, Some(fetched(expected)));
     };
-    commit(&mut offsets, 1, &[offset(0, 5)], at(0));
-    let write = next(&mut offsets);
+    commit(&mut offsets, 1, &[offset(0, 5)], at_ms(0));
+    let write = next_write(&mut offsets);
     offsets.appended(write, Ok(0));
     offsets.committed(1);
     // Three consecutive writes for one partition, which are replicated later.
     delete(&mut offsets);
-    let write = next(&mut offsets);
-    commit(&mut offsets, 2, &[offset(0, 6)], at(0));
+    let write = next_write(&mut offsets);
+    commit(&mut offsets, 2, &[offset(0, 6)], at_ms(0));
     offsets.appended(write, Ok(1));
-    let write = next(&mut offsets);
+    let write = next_write(&mut offsets);
     delete(&mut offsets);
     offsets.appended(write, Ok(2));
-    let write = next(&mut offsets);
+    let write = next_write(&mut offsets);
     offsets.appended(write, Ok(3));
     for (replicated, expected) in [(1, Some(5)), (2, None), (3, Some(6)), (4, None)] {
         offsets.committed(replicated);
@@ -123,9 +123,9 @@ fn a_plain_fetch_sees_each_committed_value_of_an_offset_that_keeps_changing() {
 #[test]
 fn commits_are_buffered_while_a_write_is_in_flight_and_time_out() {
     let config = OffsetsConfig::default().with_commit_timeout_ms(50);
-    let mut offsets = loaded(config);
+    let mut offsets = loaded_offsets(config);
     for (request, value) in [(1, 5), (2, 6), (3, 7)] {
-        commit(&mut offsets, request, &[offset(0, value)], at(0));
+        commit(&mut offsets, request, &[offset(0, value)], at_ms(0));
         let effect = offsets.poll_effect();
         assert_eq!(matches!(effect, Some(OffsetsEffect::Append(_))), request == 1);
     }
@@ -143,9 +143,9 @@ fn commits_are_buffered_while_a_write_is_in_flight_and_time_out() {
 
 #[test]
 fn expiration_splits_its_tombstones_into_writes_that_fit_a_batch() {
-    let mut offsets = loaded(OffsetsConfig::default().with_batch_max_bytes(200));
-    let parts: Vec<_> = (0..50).map(|partition| offset(partition, 1)).collect();
-    commit(&mut offsets, 1, &parts, at(0));
+    let mut offsets = loaded_offsets(OffsetsConfig::default().with_batch_max_bytes(200));
+    let partitions: Vec<_> = (0..50).map(|partition| offset(partition, 1)).collect();
+    commit(&mut offsets, 1, &partitions, at_ms(0));
     let mut end = 0;
     let mut append_all = |offsets: &mut Offsets| {
         let mut lengths = Vec::new();
@@ -163,8 +163,8 @@ fn expiration_splits_its_tombstones_into_writes_that_fit_a_batch() {
     };
     // A client's commit is always one write, whatever its size.
     assert_eq!(append_all(&mut offsets).len(), 1);
-    let week = at(7 * 24 * 60 * 60 * 1000);
-    assert_eq!(offsets.due_groups(at(week.as_millis() - 1)).count(), 0);
+    let week = at_ms(7 * 24 * 60 * 60 * 1000);
+    assert_eq!(offsets.due_groups(at_ms(week.as_millis() - 1)).count(), 0);
     assert_eq!(offsets.due_groups(week).count(), 1);
     assert!(offsets.expire("g", None, NOW, week));
     let lengths = append_all(&mut offsets);
@@ -174,12 +174,12 @@ fn expiration_splits_its_tombstones_into_writes_that_fit_a_batch() {
 
 #[test]
 fn group_expiration_is_retried_if_the_tombstone_write_fails() {
-    let mut offsets = loaded(OffsetsConfig::default());
-    commit(&mut offsets, 1, &[], at(0));
+    let mut offsets = loaded_offsets(OffsetsConfig::default());
+    commit(&mut offsets, 1, &[], at_ms(0));
     for _ in 0..3 {
-        let due: Vec<String> = offsets.due_groups(at(0)).map(|id| id.to_string()).collect();
+        let due: Vec<String> = offsets.due_groups(at_ms(0)).map(|id| id.to_string()).collect();
         assert_eq!(due, ["g"]);
-        assert!(offsets.expire("g", None, NOW, at(0)));
+        assert!(offsets.expire("g", None, NOW, at_ms(0)));
         let write = std::iter::from_fn(|| offsets.poll_effect()).find_map(|effect| match effect {
             OffsetsEffect::Append(write) => Some(write.id()),
             _ => None,
@@ -205,19 +205,19 @@ fn offsets_under_names_that_are_not_utf_8_are_deleted_by_their_own_tombstone() {
 
 #[test]
 fn a_group_that_has_only_offsets_is_listed_until_it_is_deleted() {
-    let mut offsets = loaded(OffsetsConfig::default());
-    commit(&mut offsets, 1, &[offset(0, 5)], at(0));
+    let mut offsets = loaded_offsets(OffsetsConfig::default());
+    commit(&mut offsets, 1, &[offset(0, 5)], at_ms(0));
     assert!(offsets.groups().eq(["g"]));
-    assert!(offsets.delete_group(RequestId(2), "g", None, NOW, at(0)));
+    assert!(offsets.delete_group(RequestId(2), "g", None, NOW, at_ms(0)));
     assert_eq!(offsets.groups().count(), 0);
 }
 
 #[test]
 fn records_that_come_after_the_load_are_ignored() {
-    let mut offsets = loaded(OffsetsConfig::default());
-    commit(&mut offsets, 1, &[offset(0, 5)], at(0));
+    let mut offsets = loaded_offsets(OffsetsConfig::default());
+    commit(&mut offsets, 1, &[offset(0, 5)], at_ms(0));
     let Some(OffsetsEffect::Append(write)) = offsets.poll_effect() else { panic!("no write") };
-    let mut offsets = loaded(OffsetsConfig::default());
+    let mut offsets = loaded_offsets(OffsetsConfig::default());
     for (key, value) in write.records() {
         offsets.replay(&GroupRecord::decode(key, value).unwrap(), None);
     }
@@ -241,8 +241,11 @@ fn a_commit_at_a_previous_epoch_is_valid_for_partitions_assigned_by_then() {
         result.map_or_else(|error| error.code(), |()| ErrorCode::None)
     };
     assert_eq!([code(10, 7), code(11, 0)], [ErrorCode::None, ErrorCode::StaleMemberEpoch]);
-    let at_5 = [code(5, 0), code(5, 1), code(5, 2)];
-    assert_eq!(at_5, [ErrorCode::None, ErrorCode::StaleMemberEpoch, ErrorCode::StaleMemberEpoch]);
+    let codes_at_epoch_5 = [code(5, 0), code(5, 1), code(5, 2)];
+    assert_eq!(
+        codes_at_epoch_5,
+        [ErrorCode::None, ErrorCode::StaleMemberEpoch, ErrorCode::StaleMemberEpoch]
+    );
 }
 
 #[test]
@@ -259,7 +262,7 @@ fn an_unknown_group_accepts_only_commits_without_a_generation() {
 /// Kafka counts the retention of an empty consumer group's offsets from their commit timestamps.
 #[test]
 fn the_retention_of_an_empty_group_counts_from_when_it_became_empty() {
-    let (committed, emptied, retention) = (at(0), at(1_000), 100);
+    let (committed, emptied, retention) = (at_ms(0), at_ms(1_000), 100);
     let consumer = |empty_since| {
         let topics = Topics::Unknown;
         GroupView::Consumer(ConsumerView { empty_since, topics, member: None }).expiry_base()
@@ -277,7 +280,7 @@ fn the_retention_of_an_empty_group_counts_from_when_it_became_empty() {
         })
         .expiry_base()
     };
-    let due = |base, ms, expires| is_due(committed, expires, base, at(ms), retention);
+    let due = |base, ms, expires| is_due(committed, expires, base, at_ms(ms), retention);
     for base in [consumer(Some(emptied)), classic(ClassicState::Empty)] {
         assert_eq!([due(base, 1_099, None), due(base, 1_100, None)], [false, true]);
     }
@@ -285,12 +288,15 @@ fn the_retention_of_an_empty_group_counts_from_when_it_became_empty() {
     assert_eq!(classic(ClassicState::PreparingRebalance), ExpiryBase::Never);
     // An offset's own expire timestamp takes precedence.
     assert_eq!(
-        [due(ExpiryBase::Commit, 7, Some(at(7))), due(ExpiryBase::Commit, 200, Some(at(201)))],
+        [
+            due(ExpiryBase::Commit, 7, Some(at_ms(7))),
+            due(ExpiryBase::Commit, 200, Some(at_ms(201)))
+        ],
         [true, false]
     );
     // The minimum and maximum timestamps do not overflow.
-    assert!(!is_due(at(i64::MAX), None, ExpiryBase::Commit, at(i64::MIN), retention));
-    assert!(is_due(at(i64::MIN), None, ExpiryBase::Commit, at(i64::MAX), retention));
+    assert!(!is_due(at_ms(i64::MAX), None, ExpiryBase::Commit, at_ms(i64::MIN), retention));
+    assert!(is_due(at_ms(i64::MIN), None, ExpiryBase::Commit, at_ms(i64::MAX), retention));
 }
 
 #[test]

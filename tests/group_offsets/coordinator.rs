@@ -21,7 +21,7 @@ struct Shard {
     coordinator: GroupCoordinator,
     image: ClusterImage,
     random: SeededRandom,
-    ms: i64,
+    now_ms: i64,
     log: Vec<(Vec<u8>, Option<Vec<u8>>)>,
 }
 
@@ -37,7 +37,7 @@ impl Shard {
         image.apply(&delta).unwrap();
         let coordinator = GroupCoordinator::new(GroupConfig::default());
         let mut shard =
-            Self { coordinator, image, random: SeededRandom::new(1), ms: 0, log: Vec::new() };
+            Self { coordinator, image, random: SeededRandom::new(1), now_ms: 0, log: Vec::new() };
         shard.call(GroupCoordinator::loaded);
         shard
     }
@@ -47,8 +47,8 @@ impl Shard {
         call: impl FnOnce(&mut GroupCoordinator, &mut GroupEnv<'_>),
     ) -> Vec<GroupAnswer> {
         let env = &mut GroupEnv {
-            now: Monotonic::from_millis(self.ms),
-            time: Timestamp::from_millis(self.ms),
+            now: Monotonic::from_millis(self.now_ms),
+            time: Timestamp::from_millis(self.now_ms),
             image: &self.image,
             random: &mut self.random,
         };
@@ -73,14 +73,14 @@ impl Shard {
 
     /// Advances the clock, and fires each timer at its deadline.
     fn advance(&mut self, ms: i64) {
-        let end_ms = self.ms + ms;
+        let end_ms = self.now_ms + ms;
         while let Some(due) =
             self.coordinator.next_deadline().filter(|due| due.as_millis() <= end_ms)
         {
-            self.ms = self.ms.max(due.as_millis());
+            self.now_ms = self.now_ms.max(due.as_millis());
             self.call(GroupCoordinator::handle_timeout);
         }
-        self.ms = end_ms;
+        self.now_ms = end_ms;
     }
 
     fn heartbeat(&mut self, member_epoch: i32) -> Vec<GroupAnswer> {
@@ -173,7 +173,7 @@ fn offsets_expire_a_week_after_the_group_becomes_empty() {
 }
 
 #[test]
-fn a_simple_group_exists_until_its_offsets_expire() {
+fn a_simple_group_is_loaded_from_its_offsets_and_can_be_deleted() {
     let mut shard = Shard::new();
     assert_eq!(shard.commit("", -1), ErrorCode::None);
     assert_eq!(shard.groups(), 1);
@@ -202,16 +202,16 @@ fn the_offsets_of_a_deleted_topic_are_deleted() {
     assert!(!shard.has_offset());
 }
 
-fn parts(parts: &[PartitionOffset]) -> Vec<OffsetToCommit<'static>> {
-    let part = |part: &PartitionOffset| OffsetToCommit {
-        topic: ["x", "y"][part.topic],
-        topic_id: TopicId::from_u128(part.id),
-        partition: part.partition,
-        offset: part.offset,
+fn offsets_to_commit(partitions: &[PartitionOffset]) -> Vec<OffsetToCommit<'static>> {
+    let convert = |partition_offset: &PartitionOffset| OffsetToCommit {
+        topic: ["x", "y"][partition_offset.topic],
+        topic_id: TopicId::from_u128(partition_offset.topic_id),
+        partition: partition_offset.partition,
+        offset: partition_offset.offset,
         leader_epoch: None,
-        metadata: if part.has_long_metadata { "note" } else { "" },
+        metadata: if partition_offset.has_long_metadata { "note" } else { "" },
     };
-    parts.iter().map(part).collect()
+    partitions.iter().map(convert).collect()
 }
 
 type WriteInFlight = Option<(GroupWriteId, Vec<(Vec<u8>, Option<Vec<u8>>)>)>;
@@ -231,15 +231,15 @@ proptest! {
         let mut in_flight: [WriteInFlight; 2] = [None, None];
         for (request, operation) in (0..).zip(&operations) {
             let request = RequestId(request);
-            if let Operation::Clock { ms: passed } = operation {
-                ms += passed;
+            if let Operation::AdvanceClock { ms: elapsed_ms } = operation {
+                ms += elapsed_ms;
             }
             let (now, time) = (Monotonic::from_millis(ms), Timestamp::from_millis(ms));
             let env = &mut GroupEnv { now, time, image: &image, random: &mut random };
             coordinator.loaded(env);
             match operation {
-                Operation::Commit { group, producer_id, retention_ms, parts: offsets, .. } => {
-                    let offsets = &parts(offsets);
+                Operation::Commit { group, producer_id, retention_ms, partitions: offsets, .. } => {
+                    let offsets = &offsets_to_commit(offsets);
                     let caller = Caller { version: 9, member_id: "", instance_id: None, epoch: -1 };
                     let (group_id, retention_ms) = (["g", "h"][*group], *retention_ms);
                     let commit = CommitOffsets { group_id, caller, retention_ms, offsets };
@@ -252,19 +252,19 @@ proptest! {
                         coordinator.commit_offsets(request, &commit, env);
                     }
                 }
-                &Operation::End { producer_id, is_committed } => {
+                &Operation::EndTransaction { producer_id, is_committed } => {
                     let producer = Producer { id: producer_id, epoch: 0 };
                     let end = TransactionEnd { producer, is_committed, coordinator_epoch: 0 };
                     standalone.end_transaction(request, &end, now, time);
                     coordinator.end_transaction(request, &end, env);
                 }
-                Operation::Delete { group, parts } => {
-                    let parts: Vec<_> =
-                        parts.iter().map(|part| (["x", "y"][part.topic], part.partition)).collect();
-                    standalone.delete(request, ["g", "h"][*group], &parts, None, now, time);
-                    coordinator.delete_offsets(request, ["g", "h"][*group], &parts, env);
+                Operation::DeleteOffsets { group, partitions } => {
+                    let partitions: Vec<_> =
+                        partitions.iter().map(|partition_offset| (["x", "y"][partition_offset.topic], partition_offset.partition)).collect();
+                    standalone.delete(request, ["g", "h"][*group], &partitions, None, now, time);
+                    coordinator.delete_offsets(request, ["g", "h"][*group], &partitions, env);
                 }
-                Operation::Expire => {
+                Operation::ExpireOffsets => {
                     let mut due: Vec<String> =
                         standalone.due_groups(time).map(|id| id.to_string()).collect();
                     due.sort();
@@ -303,7 +303,7 @@ proptest! {
             prop_assert_eq!(&responses[0], &responses[1]);
             let records = |in_flight: &WriteInFlight| in_flight.as_ref().map(|(_, records)| records.clone());
             prop_assert_eq!(records(&in_flight[0]), records(&in_flight[1]));
-            if let Operation::Appended { succeeds } = operation
+            if let Operation::CompleteWrite { succeeds } = operation
                 && let [Some((one, _)), Some((other, _))] = std::mem::take(&mut in_flight)
             {
                 let result = if *succeeds { Ok(0) } else { Err(ErrorCode::NotEnoughReplicas) };

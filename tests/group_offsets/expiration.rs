@@ -1,7 +1,7 @@
 //! Offset expiration, compared with a reference rule that is applied to each offset.
 
 use crate::host::{Fault, Host, RETENTION_MS, with_view};
-use crate::model::{key_of, times_of};
+use crate::model::{key_of, timestamps_of};
 use crate::operation::GroupKind;
 use kafka_coordination::group::offsets::InspectedOffset;
 use std::collections::BTreeSet;
@@ -10,11 +10,12 @@ impl Host {
     /// Runs two expiration passes, and checks which offsets remain.
     pub(crate) fn check_expiration(&mut self) -> Result<(), String> {
         let groups = self.groups.clone();
-        let before = self.machine.inspect();
+        let before = self.state_machine.inspect();
         let removed = self.expire_once();
-        let after = self.machine.inspect();
+        let after = self.state_machine.inspect();
 
-        let open: BTreeSet<_> = before.staged.iter().map(|(_, offset)| key_of(offset)).collect();
+        let pending_partitions: BTreeSet<_> =
+            before.staged.iter().map(|(_, offset)| key_of(offset)).collect();
         let remaining: BTreeSet<_> = after.committed.iter().map(key_of).collect();
         for offset in &before.committed {
             let kind = groups.get(&*offset.group_id).copied().unwrap_or(GroupKind::None);
@@ -23,9 +24,11 @@ impl Host {
                     kind,
                     GroupKind::Classic | GroupKind::Consumer | GroupKind::ClassicRebalancing
                 );
-            let index = key_of(offset);
-            let must_expire = self.is_due(kind, offset) && !is_subscribed && !open.contains(&index);
-            if must_expire == remaining.contains(&index) {
+            let partition_key = key_of(offset);
+            let must_expire = self.is_due(kind, offset)
+                && !is_subscribed
+                && !pending_partitions.contains(&partition_key);
+            if must_expire == remaining.contains(&partition_key) {
                 return Err(format!(
                     "{kind:?} at {}: {offset:?} must expire: {must_expire}",
                     self.time
@@ -49,7 +52,7 @@ impl Host {
             }
         }
         self.expire_once();
-        let after_second_pass = self.machine.inspect();
+        let after_second_pass = self.state_machine.inspect();
         if after_second_pass.committed == after.committed {
             Ok(())
         } else {
@@ -58,7 +61,7 @@ impl Host {
     }
 
     fn is_due(&self, kind: GroupKind, offset: &InspectedOffset) -> bool {
-        let (committed, expires) = times_of(offset);
+        let (committed, expires) = timestamps_of(offset);
         let since = match kind {
             GroupKind::ClassicRebalancing => return false,
             GroupKind::ClassicEmpty(since) => since,
@@ -71,26 +74,28 @@ impl Host {
 
     fn expire_once(&mut self) -> Vec<String> {
         let (now, time) = self.now();
-        let due: Vec<String> = self.machine.due_groups(time).map(|id| id.to_string()).collect();
+        let due: Vec<String> =
+            self.state_machine.due_groups(time).map(|id| id.to_string()).collect();
         let mut removed = Vec::new();
         for group_id in due {
             let mut kind = self.groups.get(group_id.as_str()).copied();
             if self.fault == Fault::ExpiresLiveGroups && kind == Some(GroupKind::Consumer) {
                 kind = Some(GroupKind::None);
             }
-            let machine = &mut self.machine;
+            let state_machine = &mut self.state_machine;
             let is_deleted = with_view(kind.as_ref(), |view| {
-                machine.expire(&group_id, view.map(|view| (view, &[][..])), now, time)
+                state_machine.expire(&group_id, view.map(|view| (view, &[][..])), now, time)
             });
             if is_deleted {
                 self.groups.remove(group_id.as_str());
                 removed.push(group_id);
             }
         }
-        if self.fault == Fault::ExpiresOpenPartitions {
-            for (_, offset) in self.machine.inspect().staged {
-                let (request, parts) = (self.new_request(), [(&*offset.topic, offset.partition)]);
-                self.machine.delete(request, &offset.group_id, &parts, None, now, time);
+        if self.fault == Fault::IgnoresOpenTransactions {
+            for (_, offset) in self.state_machine.inspect().staged {
+                let (request, partitions) =
+                    (self.new_request(), [(&*offset.topic, offset.partition)]);
+                self.state_machine.delete(request, &offset.group_id, &partitions, None, now, time);
             }
         }
         removed

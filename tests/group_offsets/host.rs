@@ -1,5 +1,5 @@
-//! A test host, which plays the broker: it runs `Offsets` with a log, groups and a clock, and
-//! checks the invariants after each step.
+//! A test host, which stands in for the broker: it runs `Offsets` with a log, groups and a clock,
+//! and checks the invariants after each step.
 
 use crate::compaction::compacted;
 use crate::model::{Entry, Model, PartitionKey};
@@ -23,7 +23,7 @@ pub(crate) const RETENTION_MS: i64 = 100;
 
 const METADATA_MAX: usize = 4;
 
-/// The planted fault, if any.
+/// The injected bug, if any.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
     None,
@@ -32,25 +32,25 @@ pub(crate) enum Fault {
     /// A pending transactional offset is ordered by its transaction marker, not by its own record.
     OrdersByMarker,
     /// Offset expiration ignores open transactions.
-    ExpiresOpenPartitions,
+    IgnoresOpenTransactions,
     /// A failed write is not rolled back.
     KeepsFailedWrite,
 }
 
 pub(crate) struct Host {
-    pub(crate) machine: Offsets,
+    pub(crate) state_machine: Offsets,
     pub(crate) fault: Fault,
     pub(crate) log: Vec<(i64, Entry)>,
-    /// The log end offset and the high watermark.
-    end: i64,
-    replicated: i64,
+    /// The offset of the next record or marker.
+    log_end_offset: i64,
+    high_watermark: i64,
     in_flight: Option<(GroupWriteId, Vec<Entry>)>,
     /// Whether the state machine has buffered records that were not polled yet.
-    has_buffered: bool,
+    has_buffered_records: bool,
     pub(crate) groups: BTreeMap<&'static str, GroupKind>,
     pub(crate) time: i64,
     requests: u64,
-    waiting: BTreeSet<u64>,
+    pending_requests: BTreeSet<u64>,
     responses: Vec<(u64, OffsetsAnswer)>,
     /// The responses of all earlier steps.
     pub(crate) history: Vec<(u64, OffsetsAnswer)>,
@@ -59,20 +59,20 @@ pub(crate) struct Host {
 
 impl Host {
     pub(crate) fn new(fault: Fault) -> Self {
-        let mut machine = Offsets::new(config());
-        machine.loaded();
+        let mut state_machine = Offsets::new(config());
+        state_machine.loaded();
         Self {
-            machine,
+            state_machine,
             fault,
             log: Vec::new(),
-            end: 0,
-            replicated: 0,
+            log_end_offset: 0,
+            high_watermark: 0,
             in_flight: None,
-            has_buffered: false,
+            has_buffered_records: false,
             groups: BTreeMap::new(),
             time: 1_000,
             requests: 0,
-            waiting: BTreeSet::new(),
+            pending_requests: BTreeSet::new(),
             responses: Vec::new(),
             history: Vec::new(),
             hash_seed: 0,
@@ -81,8 +81,8 @@ impl Host {
 
     pub(crate) fn with_hash_seed(mut self, seed: u64) -> Self {
         self.hash_seed = seed;
-        self.machine = Offsets::new(config().with_hash_seed(seed));
-        self.machine.loaded();
+        self.state_machine = Offsets::new(config().with_hash_seed(seed));
+        self.state_machine.loaded();
         self
     }
 
@@ -92,14 +92,14 @@ impl Host {
 
     pub(crate) fn new_request(&mut self) -> RequestId {
         self.requests += 1;
-        self.waiting.insert(self.requests);
+        self.pending_requests.insert(self.requests);
         RequestId(self.requests)
     }
 
     /// Runs operations and checks the invariants after each. Returns the first violation.
     pub(crate) fn run(&mut self, operations: &[Operation]) -> Result<(), String> {
         for operation in operations {
-            let before = self.machine.inspect();
+            let before = self.state_machine.inspect();
             self.history.append(&mut self.responses);
             self.step(operation)
                 .and_then(|()| self.check_outcome(operation, &before))
@@ -108,52 +108,62 @@ impl Host {
         }
         self.append_pending()?;
         self.check()?;
-        if self.waiting.is_empty() {
+        if self.pending_requests.is_empty() {
             Ok(())
         } else {
-            Err(format!("no response: {:?}", self.waiting))
+            Err(format!("no response: {:?}", self.pending_requests))
         }
     }
 
     fn step(&mut self, operation: &Operation) -> Result<(), String> {
         let (now, time) = self.now();
-        self.has_buffered |= self.in_flight.is_some();
+        self.has_buffered_records |= self.in_flight.is_some();
         match *operation {
-            Operation::Commit { group, producer_id, is_member, retention_ms, ref parts } => {
-                self.commit(GROUPS[group], producer_id, is_member, retention_ms, parts);
+            Operation::Commit { group, producer_id, is_member, retention_ms, ref partitions } => {
+                self.commit(GROUPS[group], producer_id, is_member, retention_ms, partitions);
             }
-            Operation::End { producer_id, is_committed } => {
+            Operation::EndTransaction { producer_id, is_committed } => {
                 let producer = Producer { id: producer_id, epoch: 0 };
                 let end = TransactionEnd { producer, is_committed, coordinator_epoch: 1 };
                 let request = self.new_request();
-                self.machine.end_transaction(request, &end, now, time);
+                self.state_machine.end_transaction(request, &end, now, time);
             }
-            Operation::Delete { group, ref parts } => {
-                let parts: Vec<_> =
-                    parts.iter().map(|part| (TOPICS[part.topic], part.partition)).collect();
+            Operation::DeleteOffsets { group, ref partitions } => {
+                let partitions: Vec<_> = partitions
+                    .iter()
+                    .map(|partition_offset| {
+                        (TOPICS[partition_offset.topic], partition_offset.partition)
+                    })
+                    .collect();
                 let request = self.new_request();
-                let machine = &mut self.machine;
+                let state_machine = &mut self.state_machine;
                 with_view(self.groups.get(GROUPS[group]), |view| {
-                    machine.delete(request, GROUPS[group], &parts, view, now, time);
+                    state_machine.delete(request, GROUPS[group], &partitions, view, now, time);
                 });
             }
             Operation::DeleteGroup { group } => {
                 let request = self.new_request();
-                let machine = &mut self.machine;
+                let state_machine = &mut self.state_machine;
                 let is_deleted = with_view(self.groups.get(GROUPS[group]), |view| {
-                    let own = view.map(|view| (view, &[][..]));
-                    machine.delete_group(request, GROUPS[group], own, now, time)
+                    let group_with_records = view.map(|view| (view, &[][..]));
+                    state_machine.delete_group(
+                        request,
+                        GROUPS[group],
+                        group_with_records,
+                        now,
+                        time,
+                    )
                 });
                 if is_deleted {
                     self.groups.remove(GROUPS[group]);
                 }
             }
-            Operation::Expire => self.check_expiration()?,
-            Operation::DeleteTopic { topic, id } => {
+            Operation::ExpireOffsets => self.check_expiration()?,
+            Operation::DeleteTopic { topic, topic_id: id } => {
                 let id = TopicId::from_u128(id);
-                self.machine.delete_topics(&[(TOPICS[topic], id)], now, time);
+                self.state_machine.delete_topics(&[(TOPICS[topic], id)], now, time);
             }
-            Operation::Group { group, kind } => {
+            Operation::SetGroupKind { group, kind } => {
                 let kind = match kind {
                     GroupKind::ClassicEmpty(_) => GroupKind::ClassicEmpty(self.time),
                     GroupKind::ConsumerEmpty(_) => GroupKind::ConsumerEmpty(self.time),
@@ -162,16 +172,16 @@ impl Host {
                 self.groups.insert(GROUPS[group], kind);
                 self.report_if_empty(GROUPS[group]);
             }
-            Operation::Appended { succeeds } => self.appended(succeeds),
-            Operation::Replicated => {
-                self.replicated = self.end;
-                self.machine.committed(self.end);
+            Operation::CompleteWrite { succeeds } => self.appended(succeeds),
+            Operation::AdvanceHighWatermark => {
+                self.high_watermark = self.log_end_offset;
+                self.state_machine.committed(self.log_end_offset);
             }
-            Operation::Clock { ms } => {
+            Operation::AdvanceClock { ms } => {
                 self.time += ms;
-                self.machine.handle_timeout(Monotonic::from_millis(self.time));
+                self.state_machine.handle_timeout(Monotonic::from_millis(self.time));
             }
-            Operation::Reload { dropped } => self.reload(dropped)?,
+            Operation::Failover { compaction_mask } => self.reload(compaction_mask)?,
         }
         self.execute_effects()
     }
@@ -182,18 +192,18 @@ impl Host {
         producer_id: Option<i64>,
         is_member: bool,
         retention_ms: Option<i64>,
-        parts: &[PartitionOffset],
+        partitions: &[PartitionOffset],
     ) {
         let (now, time) = self.now();
-        let offsets: Vec<_> = { parts.iter() }
-            .map(|part| OffsetToCommit {
-                topic: TOPICS[part.topic],
-                topic_id: TopicId::from_u128(part.id),
-                partition: part.partition,
-                offset: part.offset,
+        let offsets: Vec<_> = { partitions.iter() }
+            .map(|partition_offset| OffsetToCommit {
+                topic: TOPICS[partition_offset.topic],
+                topic_id: TopicId::from_u128(partition_offset.topic_id),
+                partition: partition_offset.partition,
+                offset: partition_offset.offset,
                 leader_epoch: Some(3),
-                metadata: match part.offset % 3 {
-                    _ if part.has_long_metadata => "too long",
+                metadata: match partition_offset.offset % 3 {
+                    _ if partition_offset.has_long_metadata => "too long",
                     0 => "é",
                     _ => "",
                 },
@@ -203,11 +213,11 @@ impl Host {
         let caller = Caller { version: 9, member_id, instance_id: None, epoch };
         let commit = CommitOffsets { group_id, caller, retention_ms, offsets: &offsets };
         let request = self.new_request();
-        let machine = &mut self.machine;
+        let state_machine = &mut self.state_machine;
         with_view(self.groups.get(group_id), |view| match producer_id {
-            None => machine.commit(request, &commit, view, now, time),
+            None => state_machine.commit(request, &commit, view, now, time),
             Some(id) => {
-                machine.stage(request, Producer { id, epoch: 0 }, &commit, view, now, time);
+                state_machine.stage(request, Producer { id, epoch: 0 }, &commit, view, now, time);
             }
         });
     }
@@ -215,21 +225,21 @@ impl Host {
     fn appended(&mut self, succeeds: bool) {
         let Some((write, entries)) = self.in_flight.take() else { return };
         if succeeds {
-            self.machine.appended(write, Ok(self.end));
+            self.state_machine.appended(write, Ok(self.log_end_offset));
             for entry in entries {
-                self.log.push((self.end, entry));
-                self.end += 1;
+                self.log.push((self.log_end_offset, entry));
+                self.log_end_offset += 1;
             }
         } else if self.fault == Fault::KeepsFailedWrite {
-            self.machine.appended(write, Ok(self.end));
+            self.state_machine.appended(write, Ok(self.log_end_offset));
         } else {
-            self.machine.appended(write, Err(ErrorCode::NotEnoughReplicas));
-            self.has_buffered = false;
+            self.state_machine.appended(write, Err(ErrorCode::NotEnoughReplicas));
+            self.has_buffered_records = false;
         }
     }
 
     fn execute_effects(&mut self) -> Result<(), String> {
-        while let Some(effect) = self.machine.poll_effect() {
+        while let Some(effect) = self.state_machine.poll_effect() {
             match effect {
                 OffsetsEffect::Append(write) => {
                     if self.in_flight.is_some() {
@@ -238,7 +248,7 @@ impl Host {
                     self.in_flight = Some((write.id(), entries_of(&write)));
                 }
                 OffsetsEffect::Answer { request, answer: response } => {
-                    if !self.waiting.remove(&request.0) {
+                    if !self.pending_requests.remove(&request.0) {
                         return Err(format!("{request:?} has two responses"));
                     }
                     self.responses.push((request.0, response));
@@ -252,7 +262,7 @@ impl Host {
             }
         }
         // If no write is in flight, all buffered records have been polled.
-        self.has_buffered &= self.in_flight.is_some();
+        self.has_buffered_records &= self.in_flight.is_some();
         Ok(())
     }
 
@@ -263,55 +273,59 @@ impl Host {
             self.appended(true);
             self.execute_effects()?;
         }
-        self.replicated = self.end;
-        self.machine.committed(self.end);
+        self.high_watermark = self.log_end_offset;
+        self.state_machine.committed(self.log_end_offset);
         self.execute_effects()
     }
 
-    fn reload(&mut self, dropped: u64) -> Result<(), String> {
+    fn reload(&mut self, compaction_mask: u64) -> Result<(), String> {
         self.append_pending()?;
-        self.machine.close();
+        self.state_machine.close();
         self.execute_effects()?;
-        let full = Model::of(&self.log);
-        self.log = compacted(&self.log, dropped);
+        let uncompacted = Model::of(&self.log);
+        self.log = compacted(&self.log, compaction_mask);
         let mut log = self.log.clone();
         if self.fault == Fault::OrdersByMarker {
             log = with_records_at_markers(&log);
         }
-        self.machine = Offsets::new(config().with_hash_seed(self.hash_seed));
+        self.state_machine = Offsets::new(config().with_hash_seed(self.hash_seed));
         for (_, entry) in &log {
             match entry {
                 Entry::Marker { producer_id, is_committed } => {
-                    self.machine.replay_end(*producer_id, *is_committed);
+                    self.state_machine.replay_end(*producer_id, *is_committed);
                 }
                 Entry::Record { producer_id, key, value } => {
                     let record = GroupRecord::decode(key, value.as_deref()).unwrap();
-                    self.machine.replay(&record, *producer_id);
+                    self.state_machine.replay(&record, *producer_id);
                 }
             }
         }
-        self.machine.loaded();
+        self.state_machine.loaded();
         for group_id in GROUPS {
             self.report_if_empty(group_id);
         }
-        full.compare(&self.machine.inspect()).map_err(|error| format!("compacted log: {error}"))
+        uncompacted
+            .compare(&self.state_machine.inspect())
+            .map_err(|error| format!("compacted log: {error}"))
     }
 
     fn report_if_empty(&mut self, group_id: &str) {
-        let machine = &mut self.machine;
+        let state_machine = &mut self.state_machine;
         with_view(self.groups.get(group_id), |view| {
             if let Some(view) = view {
-                machine.group_is_empty(group_id, view);
+                state_machine.group_is_empty(group_id, view);
             }
         });
     }
 
     /// Checks the postconditions of one operation.
     fn check_outcome(&self, operation: &Operation, before: &InspectOffsets) -> Result<(), String> {
-        let after = self.machine.inspect();
+        let after = self.state_machine.inspect();
         let is_request = matches!(
             operation,
-            Operation::Commit { .. } | Operation::Delete { .. } | Operation::DeleteGroup { .. }
+            Operation::Commit { .. }
+                | Operation::DeleteOffsets { .. }
+                | Operation::DeleteGroup { .. }
         );
         let is_rejected = self.responses.iter().any(|(request, response)| {
             *request == self.requests
@@ -325,7 +339,7 @@ impl Host {
         if is_request && is_rejected && *before != after {
             return Err("a rejected request has changed offsets".into());
         }
-        if let Operation::End { producer_id, is_committed } = operation {
+        if let Operation::EndTransaction { producer_id, is_committed } = operation {
             if after.staged.iter().any(|(id, _)| id == producer_id) {
                 return Err("offsets stay pending after the marker".into());
             }
@@ -342,34 +356,41 @@ impl Host {
     }
 
     fn check(&mut self) -> Result<(), String> {
-        let offsets = self.machine.inspect();
-        if !self.has_buffered {
+        let offsets = self.state_machine.inspect();
+        if !self.has_buffered_records {
             let in_flight = self.in_flight.iter().flat_map(|(_, entries)| entries.iter().cloned());
-            let log: Vec<_> = self.log.iter().cloned().chain((self.end..).zip(in_flight)).collect();
+            let log: Vec<_> =
+                self.log.iter().cloned().chain((self.log_end_offset..).zip(in_flight)).collect();
             Model::of(&log).compare(&offsets)?;
         }
-        let replicated = self.log.iter().filter(|(offset, _)| *offset < self.replicated);
+        let replicated = self.log.iter().filter(|(offset, _)| *offset < self.high_watermark);
         let replicated = Model::of(replicated);
-        let open: BTreeSet<PartitionKey> =
+        let pending_partitions: BTreeSet<PartitionKey> =
             offsets.staged.iter().map(|(_, offset)| crate::model::key_of(offset)).collect();
         let fetched = self.fetch_all()?;
-        for (group_id, [plain, stable]) in GROUPS.into_iter().zip(&fetched) {
-            for ((topic, partition), (plain, stable)) in
-                each_partition().zip(plain.iter().zip(stable))
+        for (group_id, [without_require_stable, with_require_stable]) in
+            GROUPS.into_iter().zip(&fetched)
+        {
+            for ((topic, partition), (without_require_stable, with_require_stable)) in
+                each_partition().zip(without_require_stable.iter().zip(with_require_stable))
             {
-                let index = (group_id.to_owned(), topic.to_owned(), partition);
-                let replicated = replicated.committed.get(&index).map(|known| known.offset);
-                let fetched = match plain {
+                let partition_key = (group_id.to_owned(), topic.to_owned(), partition);
+                let replicated = replicated.committed.get(&partition_key).map(|known| known.offset);
+                let fetched = match without_require_stable {
                     FetchedOffset::Committed { offset, .. } => Some(*offset),
                     _ => None,
                 };
                 if replicated != fetched {
                     return Err(format!(
-                        "{index:?}: {replicated:?} is replicated, not {fetched:?}"
+                        "{partition_key:?}: {replicated:?} is replicated, not {fetched:?}"
                     ));
                 }
-                if open.contains(&index) != (*stable == FetchedOffset::Unstable) {
-                    return Err(format!("{index:?} has the wrong stability: {stable:?}"));
+                if pending_partitions.contains(&partition_key)
+                    != (*with_require_stable == FetchedOffset::Unstable)
+                {
+                    return Err(format!(
+                        "{partition_key:?} has the wrong stability: {with_require_stable:?}"
+                    ));
                 }
             }
         }
@@ -383,24 +404,24 @@ impl Host {
             .map(|(topic, partition)| OffsetToFetch { topic, topic_id: TopicId::ZERO, partition })
             .collect();
         // Fetch from a clone whose writes are all committed, so that stable fetches complete.
-        let mut machine = self.machine.clone();
+        let mut state_machine = self.state_machine.clone();
         let first = self.requests + 1;
         let kinds = GROUPS.into_iter().flat_map(|group_id| [(group_id, false), (group_id, true)]);
         for (request, (group_id, require_stable)) in (first..).zip(kinds) {
             let (member_id, partitions) = (None, Some(&partitions[..]));
             let fetch = FetchOffsets { group_id, member_id, epoch: -1, require_stable, partitions };
-            machine.fetch(RequestId(request), &fetch, None, now, time);
+            state_machine.fetch(RequestId(request), &fetch, None, now, time);
         }
         if let Some((write, _)) = &self.in_flight {
-            machine.appended(*write, Ok(self.end));
+            state_machine.appended(*write, Ok(self.log_end_offset));
         }
-        machine.committed(i64::MAX);
+        state_machine.committed(i64::MAX);
         let mut fetched = vec![[Vec::new(), Vec::new()]; GROUPS.len()];
-        while let Some(effect) = machine.poll_effect() {
+        while let Some(effect) = state_machine.poll_effect() {
             match effect {
                 OffsetsEffect::Append(write) => {
-                    machine.appended(write.id(), Ok(self.end));
-                    machine.committed(i64::MAX);
+                    state_machine.appended(write.id(), Ok(self.log_end_offset));
+                    state_machine.committed(i64::MAX);
                 }
                 OffsetsEffect::Answer { request: RequestId(request), answer: response }
                     if request >= first =>
@@ -461,15 +482,16 @@ fn with_records_at_markers(log: &[(i64, Entry)]) -> Vec<(i64, Entry)> {
     moved
 }
 
-/// Calls `with` with a `GroupView` of the given kind, or with `None` if there is no group.
+/// Calls `callback` with a `GroupView` of the given kind, or with `None` if there is no group.
 pub(crate) fn with_view<R>(
     kind: Option<&GroupKind>,
-    with: impl FnOnce(Option<&GroupView<'_>>) -> R,
+    callback: impl FnOnce(Option<&GroupView<'_>>) -> R,
 ) -> R {
     let is_subscribed = |topic: &str| topic == "x";
-    let nothing = |_: &str| false;
-    let at_5 = |_: &OffsetToCommit<'_>| Some(5);
-    let member = Some(MemberView { epoch: 5, is_classic: false, assignment_epoch: &at_5 });
+    let subscribes_to_nothing = |_: &str| false;
+    let assigned_at_epoch_5 = |_: &OffsetToCommit<'_>| Some(5);
+    let member =
+        Some(MemberView { epoch: 5, is_classic: false, assignment_epoch: &assigned_at_epoch_5 });
     let topics = Topics::Known(&is_subscribed);
     let classic = |state, state_time, topics| {
         GroupView::Classic(ClassicView {
@@ -489,17 +511,19 @@ pub(crate) fn with_view<R>(
     };
     let since = Timestamp::from_millis;
     match kind.copied().unwrap_or(GroupKind::None) {
-        GroupKind::None => with(None),
-        GroupKind::Classic => with(Some(&classic(ClassicState::Stable, None, topics))),
+        GroupKind::None => callback(None),
+        GroupKind::Classic => callback(Some(&classic(ClassicState::Stable, None, topics))),
         GroupKind::ClassicRebalancing => {
-            with(Some(&classic(ClassicState::PreparingRebalance, None, topics)))
+            callback(Some(&classic(ClassicState::PreparingRebalance, None, topics)))
         }
-        GroupKind::ClassicEmpty(ms) => {
-            with(Some(&classic(ClassicState::Empty, Some(since(ms)), Topics::Known(&nothing))))
-        }
-        GroupKind::Consumer => with(Some(&consumer(None, topics))),
+        GroupKind::ClassicEmpty(ms) => callback(Some(&classic(
+            ClassicState::Empty,
+            Some(since(ms)),
+            Topics::Known(&subscribes_to_nothing),
+        ))),
+        GroupKind::Consumer => callback(Some(&consumer(None, topics))),
         GroupKind::ConsumerEmpty(ms) => {
-            with(Some(&consumer(Some(since(ms)), Topics::Known(&nothing))))
+            callback(Some(&consumer(Some(since(ms)), Topics::Known(&subscribes_to_nothing))))
         }
     }
 }

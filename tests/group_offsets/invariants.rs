@@ -1,6 +1,8 @@
-//! The numbered invariants of the [`offsets` module](kafka_coordination::group::offsets).
+//! The invariants of the [`offsets` module](kafka_coordination::group::offsets). A test named
+//! `go_N_...` checks the invariant that the module's docs label GO-N.
 //!
-//! GO-19 is in `group_record.rs`, and GO-20 in `group/scenarios/replicated.rs`.
+//! GO-19 (records round-trip) is tested in `group_record.rs`, and GO-20 (the cost of a request does
+//! not depend on other groups) in `group/scenarios/committed_reads.rs`.
 
 use crate::host::{Fault, Host};
 use crate::operation::{cases, operations};
@@ -27,7 +29,7 @@ proptest! {
     ) {
         let mut offsets = Offsets::new(OffsetsConfig::default().with_metadata_max(4));
         offsets.loaded();
-        let parts: Vec<_> = { (0..).zip(&metadata) }
+        let partitions: Vec<_> = { (0..).zip(&metadata) }
             .map(|(partition, &metadata)| OffsetToCommit {
                 topic: "x",
                 topic_id: TopicId::ZERO,
@@ -38,7 +40,7 @@ proptest! {
             })
             .collect();
         let caller = Caller { version: 9, member_id: "", instance_id: None, epoch: -1 };
-        let commit = CommitOffsets { group_id: "g", caller, retention_ms: None, offsets: &parts };
+        let commit = CommitOffsets { group_id: "g", caller, retention_ms: None, offsets: &partitions };
         let (now, time) = (Monotonic::from_millis(0), Timestamp::from_millis(0));
         offsets.commit(RequestId(1), &commit, None, now, time);
         let mut responses = Vec::new();
@@ -75,7 +77,7 @@ proptest! {
         let run = |seed| {
             let mut host = Host::new(Fault::None).with_hash_seed(seed);
             host.run(&operations).unwrap();
-            (host.log, host.history, host.machine.inspect())
+            (host.log, host.history, host.state_machine.inspect())
         };
         prop_assert_eq!(run(1), run(2));
     }

@@ -12,7 +12,7 @@ const NOW: Monotonic = Monotonic::from_millis(0);
 const TIME: Timestamp = Timestamp::from_millis(0);
 
 /// Appends and commits all writes. Returns the last response.
-fn run(offsets: &mut Offsets) -> Option<OffsetsAnswer> {
+fn commit_all_writes(offsets: &mut Offsets) -> Option<OffsetsAnswer> {
     let mut last = None;
     while let Some(effect) = offsets.poll_effect() {
         match effect {
@@ -34,7 +34,9 @@ fn commit(offsets: &mut Offsets, group_id: &str, partition: i32) -> Result<(), O
     let caller = Caller { version: 9, member_id: "", instance_id: None, epoch: -1 };
     let commit = CommitOffsets { group_id, caller, retention_ms: None, offsets: &[offset] };
     offsets.commit(RequestId(1), &commit, None, NOW, TIME);
-    let Some(OffsetsAnswer::Commit(result)) = run(offsets) else { panic!("no response") };
+    let Some(OffsetsAnswer::Commit(result)) = commit_all_writes(offsets) else {
+        panic!("no response")
+    };
     result.map(drop)
 }
 
@@ -49,7 +51,7 @@ fn new_groups_and_offsets_are_rejected_at_the_limits() {
     assert_eq!(commit(&mut offsets, "g", 1), Ok(()));
     assert_eq!((offsets.stats().groups, offsets.stats().offsets), (1, 2));
     assert!(offsets.delete_group(RequestId(2), "g", None, NOW, TIME));
-    run(&mut offsets);
+    commit_all_writes(&mut offsets);
     assert_eq!(commit(&mut offsets, "h", 0), Ok(()));
 }
 
@@ -78,7 +80,9 @@ fn a_fetch_of_all_offsets_leaves_out_those_of_a_deleted_topic() {
         let fetch =
             FetchOffsets { group_id: "g", member_id, epoch: -1, require_stable: false, partitions };
         offsets.fetch_with_image(RequestId(2), &fetch, None, &image, NOW, TIME);
-        let Some(OffsetsAnswer::Fetch(Ok(FetchedOffsets::All(all)))) = run(&mut offsets) else {
+        let Some(OffsetsAnswer::Fetch(Ok(FetchedOffsets::All(all)))) =
+            commit_all_writes(&mut offsets)
+        else {
             panic!("no offsets")
         };
         assert_eq!(all.len(), expected);

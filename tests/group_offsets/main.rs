@@ -1,9 +1,10 @@
 //! Committed offsets: [`Offsets`](kafka_coordination::group::offsets::Offsets) compared with a
 //! reference model, over random operations.
 //!
-//! The [`host`], which plays the broker, has a log that fails writes and delays appends and
+//! The [`host`], which stands in for the broker, has a log that fails writes and delays appends and
 //! commits, groups that are created and deleted, and a clock that can go backwards. [`invariants`]
-//! has the properties, [`faults`] shows that they can fail, and [`cases`] has individual cases.
+//! has the properties, [`faults`] shows that they detect injected bugs, and [`cases`] has
+//! individual cases.
 
 #![allow(
     clippy::unwrap_used,

@@ -18,7 +18,7 @@ pub(crate) type PartitionKey = (String, String, i32);
 /// The value of an offset commit record, and that record's offset in the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LoggedOffset {
-    pub(crate) record: i64,
+    pub(crate) log_offset: i64,
     pub(crate) offset: i64,
     pub(crate) value: String,
 }
@@ -38,38 +38,41 @@ impl Model {
         model
     }
 
-    fn apply(&mut self, record: i64, entry: &Entry) {
+    fn apply(&mut self, log_offset: i64, entry: &Entry) {
         match entry {
             Entry::Marker { producer_id, is_committed } => {
                 let pending = std::mem::take(&mut self.pending);
-                for ((id, index), logged) in pending {
+                for ((id, partition_key), logged) in pending {
                     if id != *producer_id {
-                        self.pending.insert((id, index), logged);
+                        self.pending.insert((id, partition_key), logged);
                     } else if *is_committed
                         && self
                             .committed
-                            .get(&index)
-                            .is_none_or(|other| other.record < logged.record)
+                            .get(&partition_key)
+                            .is_none_or(|other| other.log_offset < logged.log_offset)
                     {
-                        self.committed.insert(index, logged);
+                        self.committed.insert(partition_key, logged);
                     }
                 }
             }
             Entry::Record { producer_id, key, value } => {
-                let read = GroupRecord::decode(key, value.as_deref()).expect("a record");
-                let GroupRecord::OffsetCommit { key, value } = read else { return };
-                let index = (key.group_id.to_string(), key.topic.to_string(), key.partition);
+                let record = GroupRecord::decode(key, value.as_deref()).expect("a record");
+                let GroupRecord::OffsetCommit { key, value } = record else { return };
+                let partition_key =
+                    (key.group_id.to_string(), key.topic.to_string(), key.partition);
                 match (value, producer_id) {
                     (None, _) => {
-                        self.committed.remove(&index);
-                        self.pending.retain(|(_, other), _| *other != index);
+                        self.committed.remove(&partition_key);
+                        self.pending.retain(|(_, other), _| *other != partition_key);
                     }
                     (Some(value), None) => {
-                        self.committed.insert(index, LoggedOffset::new(record, &value));
+                        self.committed.insert(partition_key, LoggedOffset::new(log_offset, &value));
                     }
                     (Some(value), Some(producer_id)) => {
-                        self.pending
-                            .insert((*producer_id, index), LoggedOffset::new(record, &value));
+                        self.pending.insert(
+                            (*producer_id, partition_key),
+                            LoggedOffset::new(log_offset, &value),
+                        );
                     }
                 }
             }
@@ -80,18 +83,18 @@ impl Model {
     pub(crate) fn compare(&self, offsets: &InspectOffsets) -> Result<(), String> {
         let mut order = BTreeMap::new();
         let mut to_logged = |offset: &InspectedOffset, logged: Option<&LoggedOffset>| {
-            let record = logged.map_or(-1, |logged| logged.record);
-            order.insert(offset.sequence, record);
-            to_logged_offset(offset, record)
+            let log_offset = logged.map_or(-1, |logged| logged.log_offset);
+            order.insert(offset.sequence, log_offset);
+            to_logged_offset(offset, log_offset)
         };
         let committed: BTreeMap<PartitionKey, LoggedOffset> = { offsets.committed.iter() }
             .map(|offset| (key_of(offset), to_logged(offset, self.committed.get(&key_of(offset)))))
             .collect();
         let pending: BTreeMap<(i64, PartitionKey), LoggedOffset> = { offsets.staged.iter() }
             .map(|(id, offset)| {
-                let index = (*id, key_of(offset));
-                let logged = to_logged(offset, self.pending.get(&index));
-                (index, logged)
+                let partition_key = (*id, key_of(offset));
+                let logged = to_logged(offset, self.pending.get(&partition_key));
+                (partition_key, logged)
             })
             .collect();
         let actual = Self { committed, pending };
@@ -111,27 +114,27 @@ pub(crate) fn key_of(offset: &InspectedOffset) -> PartitionKey {
 }
 
 impl LoggedOffset {
-    fn new(record: i64, value: &OffsetCommitValue<'_>) -> Self {
-        Self { record, offset: value.offset, value: format!("{value:?}") }
+    fn new(log_offset: i64, value: &OffsetCommitValue<'_>) -> Self {
+        Self { log_offset, offset: value.offset, value: format!("{value:?}") }
     }
 }
 
-fn to_logged_offset(offset: &InspectedOffset, record: i64) -> LoggedOffset {
+fn to_logged_offset(offset: &InspectedOffset, log_offset: i64) -> LoggedOffset {
     with_value(offset, |mut value| {
         value.expire_time = offset.expires;
-        LoggedOffset::new(record, &value)
+        LoggedOffset::new(log_offset, &value)
     })
 }
 
 /// Returns an offset's commit timestamp, and its expire timestamp if it has one.
-pub(crate) fn times_of(offset: &InspectedOffset) -> (Timestamp, Option<Timestamp>) {
+pub(crate) fn timestamps_of(offset: &InspectedOffset) -> (Timestamp, Option<Timestamp>) {
     with_value(offset, |value| (value.commit_time, offset.expires))
 }
 
-fn with_value<R>(offset: &InspectedOffset, with: impl FnOnce(OffsetCommitValue<'_>) -> R) -> R {
+fn with_value<R>(offset: &InspectedOffset, callback: impl FnOnce(OffsetCommitValue<'_>) -> R) -> R {
     let key = [0, 1, 0, 0, 0, 0, 0, 0, 0, 0];
     match GroupRecord::decode(&key, Some(&offset.value)) {
-        Ok(GroupRecord::OffsetCommit { value: Some(value), .. }) => with(value),
+        Ok(GroupRecord::OffsetCommit { value: Some(value), .. }) => callback(value),
         other => panic!("not an offset commit record: {other:?}"),
     }
 }

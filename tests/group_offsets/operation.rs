@@ -4,12 +4,12 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 
 /// A partition of topic `x` or `y`, and the offset to commit. There are few partitions, so that
-/// operations often collide.
+/// operations often affect the same partition.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PartitionOffset {
     pub(crate) topic: usize,
     /// The topic id; 0 if it is unknown.
-    pub(crate) id: u128,
+    pub(crate) topic_id: u128,
     pub(crate) partition: i32,
     pub(crate) offset: i64,
     pub(crate) has_long_metadata: bool,
@@ -39,49 +39,49 @@ pub(crate) enum Operation {
         producer_id: Option<i64>,
         is_member: bool,
         retention_ms: Option<i64>,
-        parts: Vec<PartitionOffset>,
+        partitions: Vec<PartitionOffset>,
     },
-    End {
+    EndTransaction {
         producer_id: i64,
         is_committed: bool,
     },
-    Delete {
+    DeleteOffsets {
         group: usize,
-        parts: Vec<PartitionOffset>,
+        partitions: Vec<PartitionOffset>,
     },
     DeleteGroup {
         group: usize,
     },
-    Expire,
+    ExpireOffsets,
     DeleteTopic {
         topic: usize,
-        id: u128,
+        topic_id: u128,
     },
     /// The host's group changes.
-    Group {
+    SetGroupKind {
         group: usize,
         kind: GroupKind,
     },
     /// The write in flight succeeds or fails.
-    Appended {
+    CompleteWrite {
         succeeds: bool,
     },
-    Replicated,
-    Clock {
+    AdvanceHighWatermark,
+    AdvanceClock {
         ms: i64,
     },
     /// The coordinator fails over. The bits select which of the removable records compaction has
     /// removed.
-    Reload {
-        dropped: u64,
+    Failover {
+        compaction_mask: u64,
     },
 }
 
-fn part() -> impl Strategy<Value = PartitionOffset> {
+fn partition_offset() -> impl Strategy<Value = PartitionOffset> {
     (0..2_usize, 0..3_u128, 0..2_i32, 0..100_i64, prop::bool::weighted(0.1)).prop_map(
-        |(topic, id, partition, offset, has_long_metadata)| PartitionOffset {
+        |(topic, topic_id, partition, offset, has_long_metadata)| PartitionOffset {
             topic,
-            id,
+            topic_id,
             partition,
             offset,
             has_long_metadata,
@@ -108,25 +108,25 @@ fn operation() -> impl Strategy<Value = Operation> {
         prop::option::of(producer_id.clone()),
         any::<bool>(),
         prop::option::weighted(0.2, prop_oneof![Just(i64::MAX), -5..50_i64]),
-        vec(part(), 0..5),
+        vec(partition_offset(), 0..5),
     );
-    let commit = commit.prop_map(|(group, producer_id, is_member, retention_ms, parts)| {
-        Operation::Commit { group, producer_id, is_member, retention_ms, parts }
+    let commit = commit.prop_map(|(group, producer_id, is_member, retention_ms, partitions)| {
+        Operation::Commit { group, producer_id, is_member, retention_ms, partitions }
     });
     prop_oneof![
         8 => commit,
         3 => (producer_id, any::<bool>())
-            .prop_map(|(producer_id, is_committed)| Operation::End { producer_id, is_committed }),
-        3 => (group.clone(), vec(part(), 1..4))
-            .prop_map(|(group, parts)| Operation::Delete { group, parts }),
+            .prop_map(|(producer_id, is_committed)| Operation::EndTransaction { producer_id, is_committed }),
+        3 => (group.clone(), vec(partition_offset(), 1..4))
+            .prop_map(|(group, partitions)| Operation::DeleteOffsets { group, partitions }),
         1 => group.clone().prop_map(|group| Operation::DeleteGroup { group }),
-        4 => Just(Operation::Expire),
-        1 => (0..2_usize, 1..3_u128).prop_map(|(topic, id)| Operation::DeleteTopic { topic, id }),
-        2 => (group, kind()).prop_map(|(group, kind)| Operation::Group { group, kind }),
-        8 => prop::bool::weighted(0.7).prop_map(|succeeds| Operation::Appended { succeeds }),
-        4 => Just(Operation::Replicated),
-        3 => (-20..60_i64).prop_map(|ms| Operation::Clock { ms }),
-        1 => any::<u64>().prop_map(|dropped| Operation::Reload { dropped }),
+        4 => Just(Operation::ExpireOffsets),
+        1 => (0..2_usize, 1..3_u128).prop_map(|(topic, topic_id)| Operation::DeleteTopic { topic, topic_id }),
+        2 => (group, kind()).prop_map(|(group, kind)| Operation::SetGroupKind { group, kind }),
+        8 => prop::bool::weighted(0.7).prop_map(|succeeds| Operation::CompleteWrite { succeeds }),
+        4 => Just(Operation::AdvanceHighWatermark),
+        3 => (-20..60_i64).prop_map(|ms| Operation::AdvanceClock { ms }),
+        1 => any::<u64>().prop_map(|compaction_mask| Operation::Failover { compaction_mask }),
     ]
 }
 

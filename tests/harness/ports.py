@@ -5,7 +5,7 @@ import socket
 
 
 def free_ports(count):
-    """Ports below those that the system gives to connections, so that a node finds its own again after a crash."""
+    """Returns free ports below the ephemeral range, so that a node can bind its port again after a crash."""
     found = []
     while len(found) < count:
         port = random.randrange(20_000, 32_000)

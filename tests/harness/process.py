@@ -12,11 +12,11 @@ _processes = []
 
 
 class Died(Exception):
-    """The process ended, or printed nothing in time."""
+    """The process exited, or printed nothing before the deadline."""
 
 
 class Silent(Died):
-    """The process printed nothing in time."""
+    """The process printed nothing before the deadline."""
 
 
 class Process:
@@ -62,7 +62,7 @@ class Process:
         self._child.send_signal(number)
 
     def until(self, deadline):
-        """The next line of output, if it comes before the deadline."""
+        """Returns the next line of output. Raises `Died` if none arrives before the deadline."""
         try:
             line = self._lines.get(timeout=max(0, deadline - time.monotonic()))
         except queue.Empty:
@@ -81,7 +81,7 @@ class Process:
         return self._child.poll() is None
 
     def ended(self, seconds):
-        """Waits for the end; the exit code, or none where the process had to be killed."""
+        """Waits for the process to exit. Returns the exit code, or None if the process had to be killed."""
         try:
             return self._child.wait(seconds)
         except subprocess.TimeoutExpired:
@@ -89,7 +89,7 @@ class Process:
             return None
 
     def kill(self):
-        """Ends the process at once, if it has not ended."""
+        """Kills the process (SIGKILL), if it is still running."""
         if self.running():
             self._child.kill()
             self._child.wait()

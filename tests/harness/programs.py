@@ -12,11 +12,11 @@ ROOT = Path(__file__).resolve().parents[2]
 
 
 class Missing(Exception):
-    """Something cannot be installed here."""
+    """A prerequisite cannot be installed on this machine."""
 
 
 def run(*command, directory=None):
-    """Runs an installed program to its end."""
+    """Runs an installed program until it exits."""
     program = shutil.which(command[0])
     if program is None:
         raise Missing(f"{command[0]} is not installed")

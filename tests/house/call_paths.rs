@@ -35,8 +35,8 @@ fn call_paths(page: &str) -> Vec<(&str, Vec<PathFile<'_>>)> {
         {
             call_paths.push((heading, Vec::new()));
         }
-        let Some((number, stop)) = line.split_once(". `") else { continue };
-        let (Ok(_), Some((file, functions))) = (number.parse::<usize>(), stop.split_once("`: "))
+        let Some((number, entry)) = line.split_once(". `") else { continue };
+        let (Ok(_), Some((file, functions))) = (number.parse::<usize>(), entry.split_once("`: "))
         else {
             continue;
         };
@@ -51,12 +51,13 @@ fn call_paths(page: &str) -> Vec<(&str, Vec<PathFile<'_>>)> {
 }
 
 /// The lines of a function, from its name to the end of its body.
-fn function(contents: &str, name: &str) -> Option<String> {
-    let head = |line: &str| {
+fn function_source(contents: &str, name: &str) -> Option<String> {
+    let is_signature = |line: &str| {
         let name = line.split("fn ").nth(1).and_then(|it| it.strip_prefix(name));
         name.is_some_and(|rest| rest.starts_with(['(', '<']))
     };
-    let mut lines = library_lines(contents).map(|(_, line)| line).skip_while(|line| !head(line));
+    let mut lines =
+        library_lines(contents).map(|(_, line)| line).skip_while(|line| !is_signature(line));
     let mut body = String::from(lines.next()?);
     let is_open = |body: &str| {
         let count = |brace| body.matches(brace).count();
@@ -88,7 +89,7 @@ fn call_path_errors(
     for PathFile { file, functions } in path_files {
         let contents = read(file).unwrap_or_default();
         let body = |(name, _): &(&str, bool)| {
-            let body = function(&contents, name);
+            let body = function_source(&contents, name);
             if body.is_none() {
                 found.push(format!("no {name} in {file}"));
             }
@@ -97,12 +98,12 @@ fn call_path_errors(
         bodies.push(functions.iter().map(body).collect());
     }
     let all = bodies.concat();
-    for (number, PathFile { file, functions }) in path_files.iter().enumerate() {
+    for (index, PathFile { file, functions }) in path_files.iter().enumerate() {
         for (name, _) in functions.iter().filter(|(name, is_entry)| !is_entry && !calls(&all, name))
         {
-            found.push(format!("no function of the walk calls {name} in {file}"));
+            found.push(format!("no function of the call path calls {name} in {file}"));
         }
-        let before = bodies[..number].concat();
+        let before = bodies[..index].concat();
         if !functions.iter().any(|(name, is_entry)| *is_entry || calls(&before, name)) {
             found.push(format!("{file} is not reached from the files before it"));
         }
@@ -117,14 +118,14 @@ fn paths_in_contributing_md_exist() {
     let page = fs::read_to_string(root.join("CONTRIBUTING.md")).unwrap();
     let names = page.split('`').skip(1).step_by(2);
     let paths = names.filter(|name| {
-        let is_plain = !name.contains([' ', '$']) && !name.contains("NAME");
-        is_plain && ["src/", "tests/", "examples/"].iter().any(|folder| name.starts_with(folder))
+        let is_literal_path = !name.contains([' ', '$']) && !name.contains("NAME");
+        is_literal_path
+            && ["src/", "tests/", "examples/"].iter().any(|folder| name.starts_with(folder))
     });
-    let is_there =
-        |path: &&str| root.join(path).exists() || root.join(format!("{path}.rs")).exists();
-    let (there, missing): (Vec<_>, Vec<_>) = paths.partition(is_there);
+    let exists = |path: &&str| root.join(path).exists() || root.join(format!("{path}.rs")).exists();
+    let (existing, missing): (Vec<_>, Vec<_>) = paths.partition(exists);
     assert_eq!(missing, Vec::<&str>::new());
-    assert!(there.len() > 10);
+    assert!(existing.len() > 10);
 }
 
 #[test]
@@ -151,7 +152,7 @@ fn a_joining_heartbeat_looks_its_group_up_once() {
     for PathFile { file, functions } in path_files {
         let contents = fs::read_to_string(root.join(file)).unwrap();
         for (name, _) in functions {
-            let body = function(&contents, name).unwrap().replace('\n', "");
+            let body = function_source(&contents, name).unwrap().replace('\n', "");
             found.extend(LOOKUPS.iter().flat_map(|it| body.matches(it)).map(|_| name));
         }
     }
@@ -160,7 +161,8 @@ fn a_joining_heartbeat_looks_its_group_up_once() {
 
 #[test]
 fn broken_call_paths_are_detected() {
-    let page = "## How\n1. Write it.\n### A walk\n1. `a.rs`: **`begin`**, `go`\n2. `b.rs`: `end`\n";
+    let page =
+        "## How\n1. Write it.\n### A call path\n1. `a.rs`: **`begin`**, `go`\n2. `b.rs`: `end`\n";
     let read = |file: &str| match file {
         "a.rs" => Some(
             "fn begin() {\n    self.go();\n}\nfn go(\n    x: u8,\n) {\n    b::end(x)\n}\n"
@@ -170,10 +172,10 @@ fn broken_call_paths_are_detected() {
         _ => None,
     };
     let found = |page: &str| call_path_errors(&call_paths(page)[0].1, read);
-    assert_eq!(call_paths(page)[0].0, "A walk");
+    assert_eq!(call_paths(page)[0].0, "A call path");
     assert_eq!(found(page), Vec::<String>::new());
     let other = found(&page.replace("`end`", "`other`"));
-    assert_eq!(other[0], "no function of the walk calls other in b.rs");
+    assert_eq!(other[0], "no function of the call path calls other in b.rs");
     assert_eq!(other[1], "b.rs is not reached from the files before it");
     assert_eq!(found(&page.replace("`end`", "`ending`"))[0], "no ending in b.rs");
     assert_eq!(found(&page.replace("`b.rs`", "`c.rs`"))[0], "no end in c.rs");

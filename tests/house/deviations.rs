@@ -1,17 +1,17 @@
 //! Each deliberate difference from Kafka has a `Deviation:` comment in the source and a row in
 //! `docs/deviations.md`, and each row names items and tests that exist.
 
-use super::{files, numbered, source};
+use super::{numbered_lines, rust_files, source_files};
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
 /// The marker of a deviation in a comment.
-const MARK: &str = "Deviation:";
+const DEVIATION_MARKER: &str = "Deviation:";
 
 /// The name of the function, type, constant, module, variant or field that a line defines.
 fn defined_name(line: &str) -> Option<&str> {
-    const BEFORE: [&str; 12] = [
+    const KEYWORDS: [&str; 12] = [
         "pub",
         "const",
         "async",
@@ -28,7 +28,7 @@ fn defined_name(line: &str) -> Option<&str> {
     let mut rest = line.trim_start();
     loop {
         let word = rest.split(|c: char| c.is_whitespace() || c == '(').next()?;
-        if !BEFORE.contains(&word) {
+        if !KEYWORDS.contains(&word) {
             break;
         }
         rest = rest.get(word.len()..)?;
@@ -48,8 +48,9 @@ fn module(path: &Path) -> String {
     folder.unwrap_or(stem).to_string_lossy().into_owned()
 }
 
-/// The item that the doc comment in line `at` documents, or the function around a plain comment.
-fn marked_name(path: &Path, contents: &str, at: usize) -> String {
+/// Returns the name of the item that the doc comment in line `at` documents, or of the function
+/// that contains a `//` comment.
+fn commented_item(path: &Path, contents: &str, at: usize) -> String {
     let lines: Vec<&str> = contents.lines().map(str::trim_start).collect();
     let (before, after) = lines.split_at(at);
     let line = before.last().copied().unwrap_or_default();
@@ -74,15 +75,15 @@ fn marked_name(path: &Path, contents: &str, at: usize) -> String {
     item.and_then(|line| defined_name(line)).unwrap_or_default().to_owned()
 }
 
-/// The `Deviation:` notes in the source: the top-level module, the item and the location of each.
-fn marked() -> Vec<(String, String, String)> {
+/// Returns the top-level module, the item and the location of each `Deviation:` comment in `src`.
+fn deviation_comments() -> Vec<(String, String, String)> {
     let mut found = Vec::new();
-    for (path, contents) in source() {
+    for (path, contents) in source_files() {
         let module = path.components().next().map(|it| it.as_os_str().to_string_lossy());
         let module = module.unwrap_or_default().trim_end_matches(".rs").to_owned();
-        for (number, line) in numbered(&contents) {
-            if line.trim_start().starts_with("//") && line.contains(MARK) {
-                let name = marked_name(&path, &contents, number);
+        for (number, line) in numbered_lines(&contents) {
+            if line.trim_start().starts_with("//") && line.contains(DEVIATION_MARKER) {
+                let name = commented_item(&path, &contents, number);
                 found.push((module.clone(), name, format!("src/{}:{number}", path.display())));
             }
         }
@@ -136,7 +137,8 @@ fn page() -> String {
 /// The names of all functions that have the attribute `#[test]`.
 fn test_functions() -> BTreeSet<String> {
     let mut found = BTreeSet::new();
-    for (_, contents) in ["src", "tests", "examples"].iter().flat_map(|it| files(&root().join(it)))
+    for (_, contents) in
+        ["src", "tests", "examples"].iter().flat_map(|it| rust_files(&root().join(it)))
     {
         for after in contents.split("#[test]\n").skip(1) {
             let function = after.lines().find(|line| line.trim_start().starts_with("fn "));
@@ -166,13 +168,13 @@ fn each_deviation_has_a_row() {
     let page = page();
     let rows = rows(&page);
     let mut missing: Vec<String> = Vec::new();
-    for (module, name, location) in marked() {
+    for (module, name, location) in deviation_comments() {
         if !rows.iter().any(|row| row.module == module && row.items.contains(&name.as_str())) {
             missing.push(format!("no row under `{module}` for `{name}` ({location})"));
         }
     }
     let mut defined = BTreeSet::new();
-    for (path, contents) in source() {
+    for (path, contents) in source_files() {
         defined.extend(contents.lines().filter_map(defined_name).map(str::to_owned));
         defined.insert(module(&path));
     }
@@ -203,10 +205,10 @@ fn each_deviation_has_a_reason_and_a_test() {
 }
 
 #[test]
-fn deviation_notes_rows_and_tests_are_parsed() {
+fn deviation_comments_rows_and_tests_are_parsed() {
     let name = |path: &str, contents: &str| {
-        let at = contents.lines().position(|line| line.contains(MARK)).unwrap() + 1;
-        marked_name(Path::new(path), contents, at)
+        let at = contents.lines().position(|line| line.contains(DEVIATION_MARKER)).unwrap() + 1;
+        commented_item(Path::new(path), contents, at)
     };
     let contents = "/// Deviation: a.\n///\n/// More.\n#[error(\n    \"text\"\n)]\n#[must_use]\npub(super) const fn go(\n";
     assert_eq!(name("fetch/cache.rs", contents), "go");

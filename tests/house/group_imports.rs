@@ -1,6 +1,6 @@
 //! The submodules of `group` have no import cycle, and the shared submodules import no group type.
 
-use super::{library_lines, source};
+use super::{library_lines, source_files};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
@@ -25,7 +25,7 @@ fn imported(path: &Path, contents: &str) -> BTreeSet<String> {
 
 fn imports_of_group() -> Imports {
     let mut imports = Imports::new();
-    for (path, contents) in source() {
+    for (path, contents) in source_files() {
         let Ok(path) = path.strip_prefix("group") else { continue };
         let submodule = path.iter().next().unwrap().to_str().unwrap().trim_end_matches(".rs");
         if submodule != "mod" && !path.ends_with("tests.rs") {

@@ -1,8 +1,8 @@
-//! `AddRaftVoter`: the leader probes the new voter with `ApiVersions`, then appends a
-//! `VotersRecord`.
+//! `AddRaftVoter`: the leader sends `ApiVersions` to the new voter, then appends a `VotersRecord`.
 
 use crate::quorum::{
-    Quorum, REQUEST_TIMEOUT_MS, SUPPORTED, add_voter, endpoints, key, key_on_disk, listener,
+    Quorum, REQUEST_TIMEOUT_MS, SUPPORTS_ALL_VERSIONS, add_voter, endpoints, key,
+    key_with_directory, listener,
 };
 use kafka_coordination::kraft::message::{Acknowledge, AddVoter};
 use kafka_coordination::kraft::voter_changes::{
@@ -19,15 +19,15 @@ fn with_observer() -> Quorum {
 }
 
 #[test]
-fn a_new_voter_is_probed_then_appended_and_acknowledged_on_commit() {
+fn add_voter_sends_api_versions_then_appends_and_responds_on_commit() {
     let mut quorum = with_observer();
     let request = quorum.add_replica(key(3));
-    assert_eq!(quorum.probes.len(), 1);
-    assert_eq!(quorum.probes[0].voter_id, 3);
-    assert_eq!(quorum.probes[0].endpoint, *endpoints(3).get(&listener()).unwrap());
+    assert_eq!(quorum.api_versions_requests.len(), 1);
+    assert_eq!(quorum.api_versions_requests[0].voter_id, 3);
+    assert_eq!(quorum.api_versions_requests[0].endpoint, *endpoints(3).get(&listener()).unwrap());
     assert_eq!(quorum.voter_ids(), [1, 2]);
 
-    assert_eq!(quorum.complete_probe(SUPPORTED), Connection::Free);
+    assert_eq!(quorum.complete_api_versions(SUPPORTS_ALL_VERSIONS), Connection::Free);
     assert_eq!(quorum.voter_ids(), [1, 2, 3]);
     assert_eq!(quorum.leader.voter_states().len(), 3);
     assert_eq!(quorum.leader.observer_states().len(), 0);
@@ -35,7 +35,7 @@ fn a_new_voter_is_probed_then_appended_and_acknowledged_on_commit() {
     assert_eq!(quorum.error_code(request), None);
 
     quorum.catch_up(key(2));
-    assert_eq!(quorum.leader.high_watermark(), Some(quorum.end));
+    assert_eq!(quorum.leader.high_watermark(), Some(quorum.end_offset));
     assert_eq!(quorum.error_code(request), Some(ErrorCode::None));
     assert!(!quorum.is_pending());
 }
@@ -45,7 +45,7 @@ fn an_addition_is_committed_by_a_majority_of_the_new_voter_set() {
     let mut quorum = Quorum::caught_up([1]);
     quorum.catch_up(key(2));
     let request = quorum.add_replica(key(2));
-    let _ = quorum.complete_probe(SUPPORTED);
+    let _ = quorum.complete_api_versions(SUPPORTS_ALL_VERSIONS);
     // The leader alone was a majority of the old voter set, but is not a majority of the new set.
     assert_eq!(quorum.error_code(request), None);
     quorum.catch_up(key(2));
@@ -56,7 +56,7 @@ fn an_addition_is_committed_by_a_majority_of_the_new_voter_set() {
 fn an_addition_that_is_not_committed_in_time_stays_in_the_log() {
     let mut quorum = with_observer();
     let request = quorum.add_replica(key(3));
-    let _ = quorum.complete_probe(SUPPORTED);
+    let _ = quorum.complete_api_versions(SUPPORTS_ALL_VERSIONS);
     assert_eq!(quorum.changes.next_deadline(), Some(Monotonic::from_millis(1_005_000)));
     quorum.advance(i64::from(REQUEST_TIMEOUT_MS) - 1);
     assert_eq!(quorum.error_code(request), None);
@@ -75,7 +75,7 @@ fn an_addition_that_is_not_committed_in_time_stays_in_the_log() {
 }
 
 #[test]
-fn a_voter_that_cannot_be_probed_is_not_added() {
+fn a_voter_is_not_added_if_api_versions_fails_or_lacks_the_kraft_version() {
     let cases = [
         (ProbeOutcome::NotSent, ErrorCode::RequestTimedOut, Connection::Free),
         (
@@ -98,7 +98,7 @@ fn a_voter_that_cannot_be_probed_is_not_added() {
     for (outcome, code, connection) in cases {
         let mut quorum = with_observer();
         let request = quorum.add_replica(key(3));
-        assert_eq!(quorum.complete_probe(outcome), connection, "{outcome:?}");
+        assert_eq!(quorum.complete_api_versions(outcome), connection, "{outcome:?}");
         assert_eq!(quorum.error_code(request), Some(code), "{outcome:?}");
         assert_eq!(quorum.voter_ids(), [1, 2]);
         assert!(!quorum.is_pending());
@@ -106,20 +106,26 @@ fn a_voter_that_cannot_be_probed_is_not_added() {
 }
 
 #[test]
-fn a_probe_without_a_response_times_out() {
+fn an_addition_without_an_api_versions_response_times_out() {
     let mut quorum = with_observer();
     let request = quorum.add_replica(key(3));
     quorum.advance(i64::from(REQUEST_TIMEOUT_MS));
     assert_eq!(quorum.error_code(request), Some(ErrorCode::RequestTimedOut));
-    // A late probe response from the earlier addition changes nothing.
-    let late = quorum.probes.pop().unwrap();
+    // A late `ApiVersions` response for the earlier addition changes nothing.
+    let late = quorum.api_versions_requests.pop().unwrap();
     let next = quorum.add_replica(key(3));
-    assert_eq!(quorum.complete_probe_with_id(late.id, SUPPORTED), Connection::Free);
+    assert_eq!(
+        quorum.complete_api_versions_with_id(late.id, SUPPORTS_ALL_VERSIONS),
+        Connection::Free
+    );
     assert_eq!(quorum.error_code(next), None);
     assert_eq!(quorum.voter_ids(), [1, 2]);
-    let _ = quorum.complete_probe(SUPPORTED);
+    let _ = quorum.complete_api_versions(SUPPORTS_ALL_VERSIONS);
     assert_eq!(quorum.voter_ids(), [1, 2, 3]);
-    assert_eq!(quorum.complete_probe_with_id(late.id, SUPPORTED), Connection::Free);
+    assert_eq!(
+        quorum.complete_api_versions_with_id(late.id, SUPPORTS_ALL_VERSIONS),
+        Connection::Free
+    );
     assert_eq!(quorum.voter_ids(), [1, 2, 3]);
 }
 
@@ -127,15 +133,15 @@ fn a_probe_without_a_response_times_out() {
 #[test]
 fn a_replica_must_have_fetched_within_an_hour_to_be_added() {
     let hour = 3_600_000;
-    let add_after = |ago: i64| {
+    let add_after = |elapsed_ms: i64| {
         let mut quorum = with_observer();
         // The observer is caught up now, and lags a second later.
         quorum.now = quorum.now.saturating_add(1_000);
         quorum.append_data();
-        quorum.fetch(key(3), quorum.end - 1);
-        quorum.now = quorum.now.saturating_add(ago);
+        quorum.fetch(key(3), quorum.end_offset - 1);
+        quorum.now = quorum.now.saturating_add(elapsed_ms);
         let request = quorum.add_replica(key(3));
-        let _ = quorum.complete_probe(SUPPORTED);
+        let _ = quorum.complete_api_versions(SUPPORTS_ALL_VERSIONS);
         quorum.error_code(request)
     };
     assert_eq!(add_after(hour - 1), None);
@@ -145,8 +151,8 @@ fn a_replica_must_have_fetched_within_an_hour_to_be_added() {
 #[test]
 fn a_replica_with_another_directory_id_does_not_count_as_caught_up() {
     let mut quorum = with_observer();
-    let request = quorum.add_replica(key_on_disk(3, 2));
-    let _ = quorum.complete_probe(SUPPORTED);
+    let request = quorum.add_replica(key_with_directory(3, 2));
+    let _ = quorum.complete_api_versions(SUPPORTS_ALL_VERSIONS);
     assert_eq!(quorum.error_code(request), Some(ErrorCode::RequestTimedOut));
 }
 
@@ -162,7 +168,7 @@ fn the_maximum_lag_of_a_new_voter_is_configurable() {
             quorum.append_data();
         }
         let request = quorum.add_replica(key(3));
-        let _ = quorum.complete_probe(SUPPORTED);
+        let _ = quorum.complete_api_versions(SUPPORTS_ALL_VERSIONS);
         quorum.error_code(request)
     };
     assert_eq!(add_with_lag_max(None), None);
@@ -177,7 +183,7 @@ fn a_removed_voter_can_be_added_again_but_a_removed_leader_cannot_add_itself() {
     quorum.catch_up(key(2));
     quorum.catch_up(key(3));
     let request = quorum.add_replica(key(3));
-    let _ = quorum.complete_probe(SUPPORTED);
+    let _ = quorum.complete_api_versions(SUPPORTS_ALL_VERSIONS);
     quorum.catch_up(key(2));
     assert_eq!(quorum.error_code(request), Some(ErrorCode::None));
 
@@ -186,7 +192,7 @@ fn a_removed_voter_can_be_added_again_but_a_removed_leader_cannot_add_itself() {
     quorum.catch_up(key(3));
     assert!(quorum.leader.is_resignation_requested());
     let request = quorum.add_replica(key(1));
-    let _ = quorum.complete_probe(SUPPORTED);
+    let _ = quorum.complete_api_versions(SUPPORTS_ALL_VERSIONS);
     assert_eq!(quorum.error_code(request), Some(ErrorCode::RequestTimedOut));
 }
 
@@ -203,7 +209,7 @@ fn resigning_fails_a_pending_addition_and_keeps_the_voter_set() {
 
     let mut quorum = with_observer();
     let request = quorum.add(&AddVoter { acknowledge: Acknowledge::Appended, ..add_voter(key(3)) });
-    let _ = quorum.complete_probe(SUPPORTED);
+    let _ = quorum.complete_api_versions(SUPPORTS_ALL_VERSIONS);
     quorum.resign();
     assert_eq!(quorum.error_code(request), Some(ErrorCode::None));
 }
@@ -219,7 +225,7 @@ fn stats_count_accepted_changes_by_their_outcome() {
     // The removal is rejected at once, so it is not counted.
     quorum.remove_replica(key(2));
     assert_eq!(counts(&quorum), (true, 0, 0, 0));
-    let _ = quorum.complete_probe(ProbeOutcome::NotSent);
+    let _ = quorum.complete_api_versions(ProbeOutcome::NotSent);
     assert_eq!(counts(&quorum), (false, 1, 0, 0));
 
     quorum.add_replica(key(3));
@@ -228,7 +234,7 @@ fn stats_count_accepted_changes_by_their_outcome() {
 
     quorum.catch_up(key(3));
     quorum.add_replica(key(3));
-    let _ = quorum.complete_probe(SUPPORTED);
+    let _ = quorum.complete_api_versions(SUPPORTS_ALL_VERSIONS);
     quorum.catch_up(key(2));
     assert_eq!(counts(&quorum), (false, 1, 1, 1));
 }

@@ -59,12 +59,12 @@ fn update(host: &mut Host, id: i32, endpoints: Endpoints) -> RequestId {
     request_id
 }
 
-fn unreachable() -> Endpoints {
+fn unreachable_endpoints() -> Endpoints {
     Endpoints::new([Endpoint::new(LISTENER, "192.0.2.1", 9_000)])
 }
 
-/// The correlation id and destination of the first `ApiVersions` probe in `host.effects`.
-fn probe_sent(host: &Host) -> Option<(Correlation, i32)> {
+/// The correlation id and destination of the first `ApiVersions` request in `host.effects`.
+fn api_versions_request(host: &Host) -> Option<(Correlation, i32)> {
     host.effects.iter().find_map(|effect| match effect {
         ReplicaEffect::Send { correlation, to, request: Request::ApiVersions } => {
             Some((*correlation, to.id))
@@ -89,7 +89,7 @@ fn voter_ids(host: &Host) -> Vec<i32> {
     host.replica.control_log().voters().ids().collect()
 }
 
-const WALL: Timestamp = Timestamp::from_millis(1_700_000_000_000);
+const WALL_CLOCK: Timestamp = Timestamp::from_millis(1_700_000_000_000);
 
 /// The only voter of a static quorum.
 fn static_leader() -> Host {
@@ -105,19 +105,22 @@ fn static_leader() -> Host {
 /// Cases of KAFKA-19021 and KAFKA-21771.
 #[test]
 fn a_broker_does_not_become_a_voter() {
-    const CONTROLLER: [i16; 6] = [1, 18, 52, 53, 54, 59];
-    const BROKER: [i16; 6] = [0, 1, 3, 18, 55, 80];
+    const CONTROLLER_API_KEYS: [i16; 6] = [1, 18, 52, 53, 54, 59];
+    const BROKER_API_KEYS: [i16; 6] = [0, 1, 3, 18, 55, 80];
     let api_versions =
         |api_keys: [i16; 6]| Response::api_versions(ErrorCode::None, KRAFT_VERSIONS, api_keys);
     // If the host reports no API keys, the node is not checked for being a broker.
     let without_apis =
         Response::ApiVersions { error: ErrorCode::None, supported_versions: KRAFT_VERSIONS };
-    for (response, is_added) in
-        [(api_versions(BROKER), false), (api_versions(CONTROLLER), true), (without_apis, true)]
-    {
+    for (response, is_added) in [
+        (api_versions(BROKER_API_KEYS), false),
+        (api_versions(CONTROLLER_API_KEYS), true),
+        (without_apis, true),
+    ] {
         let mut host = leader();
         let request = add(&mut host, 4);
-        let (correlation, to) = probe_sent(&host).expect("a probe is sent");
+        let (correlation, to) =
+            api_versions_request(&host).expect("an ApiVersions request is sent");
         assert_eq!(to, 4);
         host.respond(correlation, response.clone());
         let rejection = change_response(&host, request).map(|result| result.clone().unwrap_err());
@@ -134,12 +137,12 @@ fn a_voter_is_not_updated_to_the_endpoint_of_a_broker() {
     let mut host = leader();
     let before = host.replica.control_log().voters().clone();
     let request = update(&mut host, 2, endpoints(7));
-    let (correlation, _) = probe_sent(&host).expect("a probe is sent");
+    let (correlation, _) = api_versions_request(&host).expect("an ApiVersions request is sent");
     host.respond(correlation, Response::Broker);
     assert_eq!(change_response(&host, request), Some(&Err(ChangeError::IsBroker { id: 2 })));
     host.tick();
     assert_eq!(host.replica.control_log().voters(), &before);
-    // A probe response that arrives after the change has ended changes nothing either.
+    // An `ApiVersions` response that arrives after the change has ended changes nothing either.
     host.respond(correlation, Response::Broker);
     assert_eq!(host.replica.fatal(), None);
 }
@@ -154,17 +157,17 @@ fn updates_of_an_unreachable_voter_do_not_starve_an_addition() {
         let mut attempts = 0;
         for at in (0..60_000).step_by(50) {
             if at % 2_000 == 0 {
-                update(&mut host, 2, unreachable());
+                update(&mut host, 2, unreachable_endpoints());
             }
             let is_attempt_due = at >= first_attempt && (at - first_attempt) % 1_000 == 0;
             if is_attempt_due && !voter_ids(&host).contains(&4) {
                 attempts += 1;
                 add(&mut host, 4);
-                if let Some((correlation, 4)) = probe_sent(&host) {
+                if let Some((correlation, 4)) = api_versions_request(&host) {
                     let error = ErrorCode::None;
-                    let supports =
+                    let response =
                         Response::ApiVersions { error, supported_versions: KRAFT_VERSIONS };
-                    host.respond(correlation, supports);
+                    host.respond(correlation, response);
                 }
             }
             host.advance(STEP_MS);
@@ -182,7 +185,7 @@ fn updates_of_an_unreachable_voter_do_not_starve_an_addition() {
 fn a_leader_describes_its_quorum() {
     let host = Host::single_voter_leader();
     let now = host.now;
-    let described = host.replica.describe_quorum(DescribeVersion::V2, now, WALL);
+    let described = host.replica.describe_quorum(DescribeVersion::V2, now, WALL_CLOCK);
     let described = described.expect("is the leader");
     assert_eq!((described.leader_id, described.leader_epoch), (1, 6));
     assert_eq!(described.high_watermark, 13);
@@ -196,7 +199,7 @@ fn a_non_leader_rejects_describe_quorum_and_upgrades() {
     let mut host = Host::follower();
     host.effects.clear();
     let now = host.now;
-    assert_eq!(host.replica.describe_quorum(DescribeVersion::V2, now, WALL), None);
+    assert_eq!(host.replica.describe_quorum(DescribeVersion::V2, now, WALL_CLOCK), None);
     let upgraded = host.replica.upgrade_kraft_version(5, KRaftVersion::V1, UpgradeMode::Apply, now);
     assert_eq!(upgraded, Err(UpgradeError::NotLeader));
     host.tick();
@@ -230,21 +233,22 @@ fn a_leader_upgrades_kraft_version_and_writes_the_voters() {
 }
 
 #[test]
-fn a_late_probe_response_is_not_applied_to_the_next_voter() {
+fn a_late_api_versions_response_is_not_applied_to_the_next_voter() {
     let mut host = Host::single_voter_leader();
     let first_request = add(&mut host, 4);
-    let (first, _) = probe_sent(&host).expect("a probe is sent");
+    let (first, _) = api_versions_request(&host).expect("an ApiVersions request is sent");
     host.advance(2_000);
     assert_eq!(change_response(&host, first_request), Some(&Err(ChangeError::TimedOut)));
     let next_request = add(&mut host, 5);
-    let (second, probed) = probe_sent(&host).expect("a probe is sent");
-    assert_eq!(probed, 5);
+    let (second, destination) =
+        api_versions_request(&host).expect("an ApiVersions request is sent");
+    assert_eq!(destination, 5);
 
     let response =
         Response::ApiVersions { error: ErrorCode::None, supported_versions: KRAFT_VERSIONS };
     host.respond(first, response.clone());
-    assert_eq!(host.replies(), [], "replica 5 has not responded to its probe");
-    // The probe succeeds, and the change fails at the next check: replica 5 has never fetched.
+    assert_eq!(host.replies(), [], "replica 5 has not responded to ApiVersions");
+    // `ApiVersions` succeeds, and the change fails at the next check: replica 5 has never fetched.
     host.respond(second, response);
     let not_caught_up = Err(ChangeError::NotCaughtUp { voter: key(5) });
     assert_eq!(change_response(&host, next_request), Some(&not_caught_up));

@@ -13,7 +13,7 @@ proptest! {
 
 /// `AddRaftVoter` waits for an `ApiVersions` response while the clock goes back by 2^56 ms.
 #[test]
-fn waiting_requests_keep_waiting_when_the_clock_goes_back() {
+fn pending_requests_stay_pending_when_the_clock_goes_back() {
     let bytes = b"\x39\xf6\xca\xca\x29\xca\xca\xe3\xe6\x00\x01\x38\xff\xff\xff\x71\x71\x94\x38\xff\x94\x4a\x94\x38";
     run_input(&[bytes, &b"\0\0\0\0\x94\x38\xff\xff\xff"[..]].concat());
 }

@@ -72,41 +72,44 @@ fn a_batch_is_written_once_it_is_scheduled_and_is_full_or_has_lingered() {
     enum Step {
         Prepare,
         Schedule,
-        Wait(i64),
+        AdvanceTime(i64),
     }
-    use Step::{Prepare, Schedule, Wait};
-    // Two records make a batch of 100 bytes full.
+    use Step::{AdvanceTime, Prepare, Schedule};
+    // Two records fill a batch of 100 bytes.
     for (steps, expected) in [
-        (vec![Prepare, Wait(50), Wait(1_000)], vec![]),
-        (vec![Prepare, Schedule, Wait(10)], vec![]),
-        (vec![Prepare, Schedule, Wait(49)], vec![]),
-        (vec![Prepare, Schedule, Wait(50)], vec![(13, 13, false)]),
-        (vec![Prepare, Wait(49), Schedule, Wait(1)], vec![(13, 13, false)]),
-        (vec![Prepare, Wait(80), Schedule, Wait(0)], vec![(13, 13, false)]),
+        (vec![Prepare, AdvanceTime(50), AdvanceTime(1_000)], vec![]),
+        (vec![Prepare, Schedule, AdvanceTime(10)], vec![]),
+        (vec![Prepare, Schedule, AdvanceTime(49)], vec![]),
+        (vec![Prepare, Schedule, AdvanceTime(50)], vec![(13, 13, false)]),
+        (vec![Prepare, AdvanceTime(49), Schedule, AdvanceTime(1)], vec![(13, 13, false)]),
+        (vec![Prepare, AdvanceTime(80), Schedule, AdvanceTime(0)], vec![(13, 13, false)]),
         // A full batch does not linger once it is scheduled, and is written together with the
         // partial batch.
-        (vec![Prepare, Prepare, Prepare, Wait(0)], vec![]),
+        (vec![Prepare, Prepare, Prepare, AdvanceTime(0)], vec![]),
         (
-            vec![Prepare, Prepare, Prepare, Schedule, Wait(0)],
+            vec![Prepare, Prepare, Prepare, Schedule, AdvanceTime(0)],
             vec![(13, 14, false), (15, 15, false)],
         ),
         // A batch is not written while one of its records is prepared but not scheduled.
-        (vec![Prepare, Schedule, Prepare, Wait(1_000)], vec![]),
-        (vec![Prepare, Schedule, Prepare, Wait(50), Schedule, Wait(0)], vec![(13, 14, false)]),
-        // Nor are the batches after it.
-        (vec![Prepare, Prepare, Prepare, Prepare, Wait(1_000)], vec![]),
+        (vec![Prepare, Schedule, Prepare, AdvanceTime(1_000)], vec![]),
+        (
+            vec![Prepare, Schedule, Prepare, AdvanceTime(50), Schedule, AdvanceTime(0)],
+            vec![(13, 14, false)],
+        ),
+        // The batches after such a batch are not written either.
+        (vec![Prepare, Prepare, Prepare, Prepare, AdvanceTime(1_000)], vec![]),
     ] {
         let mut host = leader_with_linger();
         for step in steps {
             match step {
                 Prepare => _ = prepare(&mut host, 1).expect("below max_batches"),
                 Schedule => host.replica.schedule_append(host.now).expect("is the leader"),
-                Wait(ms) => host.advance(ms),
+                AdvanceTime(ms) => host.advance(ms),
             }
         }
         assert_eq!(appended_batches(&mut host), expected);
         let due = host.replica.next_deadline();
-        assert!(due.is_none_or(|due| due > host.now), "the replica must not spin");
+        assert!(due.is_none_or(|due| due > host.now), "the replica must not busy-loop");
     }
 }
 
@@ -126,7 +129,7 @@ fn max_batch_bytes_is_enforced_exactly() {
 
 /// testListenerCommitCallbackAfterLeaderWrite.
 #[test]
-fn a_leader_of_two_commits_replicated_records_and_delivers_them_once() {
+fn a_leader_of_two_voters_commits_replicated_records_and_delivers_them_once() {
     let unknown = ElectionState::with_unknown_leader(5, []);
     let mut host = Host::start(config(), storage(&[1, 2], &[(9, 4)], unknown));
     host.elect(&[2]);
@@ -165,7 +168,7 @@ fn pending_appends_are_dropped_when_the_leadership_ends() {
         assert_eq!((appended_batches(&mut host), host.replica.log().end_offset()), (vec![], 13));
         assert!(prepare(&mut host, 1).is_err());
         assert!(host.replica.schedule_append(host.now).is_err());
-        // After a re-election it appends at its log end offset.
+        // After a re-election the leader appends at its log end offset.
         if state == Unattached {
             host.elect(&[2]);
             assert_eq!(host.replica.log().end_offset(), 14);

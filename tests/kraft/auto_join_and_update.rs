@@ -1,5 +1,5 @@
 //! When a follower sends `AddRaftVoter` and `RemoveRaftVoter` (auto-join), and `UpdateRaftVoter`.
-//! It does so at most once per period of two fetch timeouts, 4000 ms.
+//! The follower sends at most one such request per period of two fetch timeouts, 4000 ms.
 
 use crate::host::{
     Host, config, empty_fetch_response, endpoints, key, static_storage, storage, voter,
@@ -18,8 +18,8 @@ use kafka_coordination::kraft::voters::{
 };
 use kafka_coordination::kraft::{ElectionState, ReplicaConfig, Storage};
 
-/// Two fetch timeouts.
-pub(crate) const PERIOD_MS: i64 = 4_000;
+/// The minimum interval between a follower's voter change requests: two fetch timeouts.
+pub(crate) const VOTER_CHANGE_PERIOD_MS: i64 = 4_000;
 
 fn start_follower(config: ReplicaConfig, mut storage: Storage) -> Host {
     storage.election = Some(ElectionState::with_elected_leader(5, 2, None, []).expect("valid id"));
@@ -30,7 +30,7 @@ fn start_follower(config: ReplicaConfig, mut storage: Storage) -> Host {
 
 /// Serves the follower's fetches for `ms` milliseconds, and responds to other requests with
 /// `response`. Returns those requests, each with its time in milliseconds.
-pub(crate) fn requests_within(
+pub(crate) fn non_fetch_requests_within(
     host: &mut Host,
     ms: i64,
     response: &Response,
@@ -56,7 +56,7 @@ pub(crate) fn requests_within(
             }
             host.tick();
             let due = host.replica.next_deadline().expect("a fetch is in flight");
-            assert!(due > host.now, "the replica must not spin");
+            assert!(due > host.now, "the replica must not busy-loop");
         }
     }
     requested
@@ -79,18 +79,18 @@ fn start(config: ReplicaConfig, disk: Storage) -> Host {
     host
 }
 
-fn disk(voters: &[i32]) -> Storage {
+fn follower_storage(voters: &[i32]) -> Storage {
     storage(voters, &[(9, 4)], led_by(2))
 }
 
-fn static_disk() -> Storage {
+fn static_follower_storage() -> Storage {
     static_storage(&[1, 2, 3], &[(9, 4)], led_by(2))
 }
 
 fn config_with_new_endpoint() -> ReplicaConfig {
     let mut config = config();
-    let more = Endpoint::new("CONTROLLER_SSL", "h1", 9_001);
-    config.quorum.local_endpoints = endpoints(1).iter().cloned().chain([more]).collect();
+    let ssl_endpoint = Endpoint::new("CONTROLLER_SSL", "h1", 9_001);
+    config.quorum.local_endpoints = endpoints(1).iter().cloned().chain([ssl_endpoint]).collect();
     config
 }
 
@@ -99,8 +99,11 @@ fn config_with_new_endpoint() -> ReplicaConfig {
 fn auto_join_retries_add_voter_every_period() {
     let (config, storage) = auto_join_setup(&[2, 3]);
     let mut host = start_follower(config, storage);
-    let requested =
-        requests_within(&mut host, 2 * PERIOD_MS, &Response::AddVoter(ErrorCode::RequestTimedOut));
+    let requested = non_fetch_requests_within(
+        &mut host,
+        2 * VOTER_CHANGE_PERIOD_MS,
+        &Response::AddVoter(ErrorCode::RequestTimedOut),
+    );
     let keys: Vec<_> = requested
         .iter()
         .map(|(at, request)| match request {
@@ -109,7 +112,7 @@ fn auto_join_retries_add_voter_every_period() {
         })
         .collect();
     let expected = |at| (at, key(1), voter(1).endpoints);
-    assert_eq!(keys, [expected(PERIOD_MS), expected(2 * PERIOD_MS)]);
+    assert_eq!(keys, [expected(VOTER_CHANGE_PERIOD_MS), expected(2 * VOTER_CHANGE_PERIOD_MS)]);
 }
 
 #[test]
@@ -120,17 +123,28 @@ fn a_replica_that_may_not_join_only_fetches() {
         config.can_become_voter = can_become_voter;
         let mut host = start_follower(config, storage);
         assert_eq!(
-            requests_within(&mut host, 3 * PERIOD_MS, &Response::AddVoter(ErrorCode::None)),
+            non_fetch_requests_within(
+                &mut host,
+                3 * VOTER_CHANGE_PERIOD_MS,
+                &Response::AddVoter(ErrorCode::None)
+            ),
             []
         );
     }
     // A voter has joined already.
     let (config, storage) = auto_join_setup(&[1, 2, 3]);
     let mut host = start_follower(config, storage);
-    assert_eq!(requests_within(&mut host, 3 * PERIOD_MS, &Response::AddVoter(ErrorCode::None)), []);
+    assert_eq!(
+        non_fetch_requests_within(
+            &mut host,
+            3 * VOTER_CHANGE_PERIOD_MS,
+            &Response::AddVoter(ErrorCode::None)
+        ),
+        []
+    );
     assert!(
         host.replica.next_deadline().is_some_and(|due| due > host.now),
-        "the replica must not spin"
+        "the replica must not busy-loop"
     );
 }
 
@@ -141,14 +155,17 @@ fn a_rejected_update_is_not_fatal() {
     let storage = Storage { election: None, log: LogIndex::new(), control };
     let mut host = start_follower(config(), storage);
     // Kafka terminates on an invalid request.
-    let requested =
-        requests_within(&mut host, PERIOD_MS, &update_response(ErrorCode::InvalidRequest, 2, 5));
+    let requested = non_fetch_requests_within(
+        &mut host,
+        VOTER_CHANGE_PERIOD_MS,
+        &update_response(ErrorCode::InvalidRequest, 2, 5),
+    );
     assert_eq!(requested.len(), 1);
     assert_eq!(host.replica.fatal(), None);
 }
 
-/// KIP-1186, KAFKA-19078: the voter with the old directory id is removed first, then the new one is
-/// added.
+/// KIP-1186, KAFKA-19078: the voter with the old directory id is removed first, then the voter with
+/// the new directory id is added.
 #[test]
 fn a_controller_with_a_new_disk_replaces_its_old_voter_entry() {
     let old = ReplicaKey { directory_id: DirectoryId::from_u128(0xdead), ..key(1) };
@@ -161,28 +178,30 @@ fn a_controller_with_a_new_disk_replaces_its_old_voter_entry() {
     control.on_data(0, 9).expect("contiguous");
     let mut config = config();
     config.auto_join = true;
-    let mut host = start(config, Storage { control, ..disk(&[]) });
+    let mut host = start(config, Storage { control, ..follower_storage(&[]) });
     let removed = Response::RemoveVoter(ErrorCode::None);
     assert_eq!(
-        requests_within(&mut host, PERIOD_MS, &removed),
-        [(PERIOD_MS, Request::RemoveVoter(old))]
+        non_fetch_requests_within(&mut host, VOTER_CHANGE_PERIOD_MS, &removed),
+        [(VOTER_CHANGE_PERIOD_MS, Request::RemoveVoter(old))]
     );
     // The fetched `VotersRecord` is the result of the `RemoveRaftVoter` request.
     let (correlation, ..) = host.take_only_request();
-    let rest = ControlRecord::Voters(VoterSet::new([2, 3].map(voter)));
-    let content =
-        BatchContent::Encoded { bytes: Bytes::from_static(b"batch"), control: Some(vec![rest]) };
+    let remaining_voters = ControlRecord::Voters(VoterSet::new([2, 3].map(voter)));
+    let content = BatchContent::Encoded {
+        bytes: Bytes::from_static(b"batch"),
+        control: Some(vec![remaining_voters]),
+    };
     let records = vec![LogBatch { base_offset: 10, last_offset: 10, epoch: 5, content }];
     let body = FetchedRecords { records, ..empty_fetch_response(Some(11)) };
     host.respond(correlation, fetch_response(2, 5, body));
     let added = Response::AddVoter(ErrorCode::None);
-    let requested = requests_within(&mut host, 2 * PERIOD_MS, &added);
+    let requested = non_fetch_requests_within(&mut host, 2 * VOTER_CHANGE_PERIOD_MS, &added);
     let [(first, Request::AddVoter(add)), (second, Request::AddVoter(_))] = &requested[..] else {
         panic!("{requested:?}")
     };
     assert_eq!((add.voter, &add.endpoints), (key(1), &endpoints(1)));
-    assert_eq!(second - first, PERIOD_MS, "retried until the replica is a voter");
-    assert!(*first <= PERIOD_MS);
+    assert_eq!(second - first, VOTER_CHANGE_PERIOD_MS, "retried until the replica is a voter");
+    assert!(*first <= VOTER_CHANGE_PERIOD_MS);
 }
 
 /// At `kraft.version` 0 there is no auto-join.
@@ -193,15 +212,15 @@ fn a_static_quorum_is_not_auto_joined() {
     let disk = static_storage(&[2, 3], &[(9, 4)], led_by(2));
     let mut host = start(config, disk);
     let added = Response::AddVoter(ErrorCode::None);
-    assert_eq!(requests_within(&mut host, 3 * PERIOD_MS, &added), []);
+    assert_eq!(non_fetch_requests_within(&mut host, 3 * VOTER_CHANGE_PERIOD_MS, &added), []);
 }
 
-/// KAFKA-16534, KAFKA-17751, KAFKA-19605. The voter also does not wake up for an update.
+/// KAFKA-16534, KAFKA-17751, KAFKA-19605. The voter also sets no deadline for an update.
 #[test]
 fn a_voter_whose_entry_is_current_sends_no_update() {
-    let mut host = start(config(), disk(&[1, 2, 3]));
+    let mut host = start(config(), follower_storage(&[1, 2, 3]));
     let response = update_response(ErrorCode::None, 2, 5);
-    assert_eq!(requests_within(&mut host, 3 * PERIOD_MS, &response), []);
+    assert_eq!(non_fetch_requests_within(&mut host, 3 * VOTER_CHANGE_PERIOD_MS, &response), []);
 }
 
 /// testFollowerSendsUpdateVoterWhenDifferent.
@@ -209,7 +228,7 @@ fn a_voter_whose_entry_is_current_sends_no_update() {
 fn an_update_waits_for_the_in_flight_fetch_and_resets_the_fetch_timeout() {
     let mut config = config_with_new_endpoint();
     config.request_timeout_ms = 10_000;
-    let mut host = start(config.clone(), disk(&[1, 2, 3]));
+    let mut host = start(config.clone(), follower_storage(&[1, 2, 3]));
     for ms in [1_500, 1_500] {
         host.tick();
         let (fetch, ..) = host.take_only_request();
@@ -240,26 +259,43 @@ fn an_update_waits_for_the_in_flight_fetch_and_resets_the_fetch_timeout() {
 #[test]
 fn a_static_voter_sends_its_update_to_each_leader_once() {
     for error in [ErrorCode::None, ErrorCode::UnsupportedVersion] {
-        let mut host = start(config(), static_disk());
-        let requested = requests_within(&mut host, 3 * PERIOD_MS, &update_response(error, 2, 5));
-        assert!(matches!(requested[..], [(PERIOD_MS, Request::UpdateVoter(_))]), "{requested:?}");
+        let mut host = start(config(), static_follower_storage());
+        let requested = non_fetch_requests_within(
+            &mut host,
+            3 * VOTER_CHANGE_PERIOD_MS,
+            &update_response(error, 2, 5),
+        );
+        assert!(
+            matches!(requested[..], [(VOTER_CHANGE_PERIOD_MS, Request::UpdateVoter(_))]),
+            "{requested:?}"
+        );
         host.begin_quorum_epoch(3, 6);
         host.effects.clear();
-        let requested = requests_within(&mut host, 3 * PERIOD_MS, &update_response(error, 3, 6));
-        assert!(matches!(requested[..], [(PERIOD_MS, Request::UpdateVoter(_))]), "{requested:?}");
+        let requested = non_fetch_requests_within(
+            &mut host,
+            3 * VOTER_CHANGE_PERIOD_MS,
+            &update_response(error, 3, 6),
+        );
+        assert!(
+            matches!(requested[..], [(VOTER_CHANGE_PERIOD_MS, Request::UpdateVoter(_))]),
+            "{requested:?}"
+        );
     }
 }
 
 /// testUpdateVoterResponseCausesEpochChange.
 #[test]
 fn a_voter_follows_the_new_leader_in_an_update_response() {
-    let mut host = start(config_with_new_endpoint(), disk(&[1, 2, 3]));
-    let requested = requests_within(
+    let mut host = start(config_with_new_endpoint(), follower_storage(&[1, 2, 3]));
+    let requested = non_fetch_requests_within(
         &mut host,
-        PERIOD_MS,
+        VOTER_CHANGE_PERIOD_MS,
         &update_response(ErrorCode::NotLeaderOrFollower, 3, 6),
     );
-    assert!(matches!(requested[..], [(PERIOD_MS, Request::UpdateVoter(_))]), "{requested:?}");
+    assert!(
+        matches!(requested[..], [(VOTER_CHANGE_PERIOD_MS, Request::UpdateVoter(_))]),
+        "{requested:?}"
+    );
     assert_eq!((host.role_and_epoch(), host.leader_id()), ((Follower, 6), Some(3)));
     host.tick();
     let (_, to, request) = host.take_only_request();
@@ -269,12 +305,12 @@ fn a_voter_follows_the_new_leader_in_an_update_response() {
 /// Whether an update is needed is checked once per period.
 #[test]
 fn an_outdated_voter_entry_is_updated_at_the_end_of_the_next_period() {
-    let mut host = start(config(), disk(&[1, 2, 3]));
+    let mut host = start(config(), follower_storage(&[1, 2, 3]));
     let response = update_response(ErrorCode::None, 2, 5);
-    assert_eq!(requests_within(&mut host, PERIOD_MS, &response), []);
-    let mut moved = voter(1);
-    moved.endpoints = endpoints(9);
-    let voters = ControlRecord::Voters(VoterSet::new([moved, voter(2), voter(3)]));
+    assert_eq!(non_fetch_requests_within(&mut host, VOTER_CHANGE_PERIOD_MS, &response), []);
+    let mut outdated_entry = voter(1);
+    outdated_entry.endpoints = endpoints(9);
+    let voters = ControlRecord::Voters(VoterSet::new([outdated_entry, voter(2), voter(3)]));
     let content =
         BatchContent::Encoded { bytes: Bytes::from_static(b"batch"), control: Some(vec![voters]) };
     let records = vec![LogBatch { base_offset: 10, last_offset: 10, epoch: 5, content }];
@@ -283,8 +319,11 @@ fn an_outdated_voter_entry_is_updated_at_the_end_of_the_next_period() {
         fetch,
         fetch_response(2, 5, FetchedRecords { records, ..empty_fetch_response(None) }),
     );
-    let requested = requests_within(&mut host, PERIOD_MS, &response);
-    assert!(matches!(requested[..], [(PERIOD_MS, Request::UpdateVoter(_))]), "{requested:?}");
+    let requested = non_fetch_requests_within(&mut host, VOTER_CHANGE_PERIOD_MS, &response);
+    assert!(
+        matches!(requested[..], [(VOTER_CHANGE_PERIOD_MS, Request::UpdateVoter(_))]),
+        "{requested:?}"
+    );
 }
 
 /// After success, `REQUEST_TIMED_OUT` or `DUPLICATE_VOTER`, the period restarts with the response.
@@ -301,9 +340,12 @@ fn the_add_voter_retry_delay_depends_on_the_error_code() {
         let mut config = config();
         config.auto_join = true;
         config.request_timeout_ms = 10_000;
-        let mut host = start(config, disk(&[2, 3]));
+        let mut host = start(config, follower_storage(&[2, 3]));
         let response = Response::AddVoter(error);
-        assert_eq!(requests_within(&mut host, PERIOD_MS - 500, &response), []);
+        assert_eq!(
+            non_fetch_requests_within(&mut host, VOTER_CHANGE_PERIOD_MS - 500, &response),
+            []
+        );
         let (fetch, ..) = host.take_only_request();
         host.now = host.now.saturating_add(500);
         host.respond(fetch, fetch_response(2, 5, empty_fetch_response(None)));
@@ -314,7 +356,7 @@ fn the_add_voter_retry_delay_depends_on_the_error_code() {
         host.respond(join, response.clone());
         // A connection backs off for 20 ms.
         host.now = host.now.saturating_add(20);
-        let requested = requests_within(&mut host, wait_ms, &response);
+        let requested = non_fetch_requests_within(&mut host, wait_ms, &response);
         assert!(
             matches!(requested[..], [(at, Request::AddVoter(_))] if at == wait_ms),
             "{error}: {requested:?}"

@@ -1,6 +1,8 @@
 //! The invariants of voter changes under random requests: one test per invariant.
 
-use crate::quorum::{LEADER, Quorum, SUPPORTED, add_voter, key, key_on_disk, update_voter};
+use crate::quorum::{
+    LEADER, Quorum, SUPPORTS_ALL_VERSIONS, add_voter, key, key_with_directory, update_voter,
+};
 use crate::seed::cases;
 use kafka_coordination::kraft::message::{Acknowledge, AddVoter, RemoveVoter};
 use kafka_coordination::kraft::voter_changes::ProbeOutcome;
@@ -24,29 +26,31 @@ enum Step {
     Update {
         replica: ReplicaKey,
     },
-    /// A response to a probe. `probe` counts back from the latest probe.
-    Probed {
-        probe: usize,
+    /// A response to one of the leader's `ApiVersions` requests. `index` is 0 for the latest
+    /// request.
+    ApiVersionsResponse {
+        index: usize,
         outcome: ProbeOutcome,
     },
     Fetch {
         replica: ReplicaKey,
-        before_end: i64,
+        lag: i64,
     },
     /// The queued batches are appended and flushed.
     Append,
-    Wait {
+    AdvanceTime {
         ms: i64,
     },
 }
 
 fn replica() -> impl Strategy<Value = ReplicaKey> {
-    (1..6, 1..3_u32).prop_map(|(id, disk)| key_on_disk(id, if id == LEADER { 1 } else { disk }))
+    (1..6, 1..3_u32)
+        .prop_map(|(id, disk)| key_with_directory(id, if id == LEADER { 1 } else { disk }))
 }
 
 fn outcome() -> impl Strategy<Value = ProbeOutcome> {
     prop_oneof![
-        6 => Just(SUPPORTED),
+        6 => Just(SUPPORTS_ALL_VERSIONS),
         1 => Just(ProbeOutcome::NotSent),
         1 => Just(ProbeOutcome::Failed(ErrorCode::BrokerNotAvailable)),
         1 => Just(ProbeOutcome::Supports(None)),
@@ -60,21 +64,21 @@ fn step() -> impl Strategy<Value = Step> {
             .prop_map(|(replica, acknowledge)| Step::Add { replica, acknowledge }),
         3 => replica().prop_map(|replica| Step::Remove { replica }),
         1 => replica().prop_map(|replica| Step::Update { replica }),
-        4 => (0..3_usize, outcome()).prop_map(|(probe, outcome)| Step::Probed { probe, outcome }),
+        4 => (0..3_usize, outcome()).prop_map(|(index, outcome)| Step::ApiVersionsResponse { index, outcome }),
         8 => (replica(), 0..2_i64)
-            .prop_map(|(replica, before_end)| Step::Fetch { replica, before_end }),
+            .prop_map(|(replica, lag)| Step::Fetch { replica, lag }),
         4 => Just(Step::Append),
-        1 => (0..6_000_i64).prop_map(|ms| Step::Wait { ms }),
+        1 => (0..6_000_i64).prop_map(|ms| Step::AdvanceTime { ms }),
     ]
 }
 
 /// A quorum, and the ids of the requests that it has received.
-struct Run {
+struct Fixture {
     quorum: Quorum,
     requests: Vec<RequestId>,
 }
 
-impl Run {
+impl Fixture {
     fn step(&mut self, step: &Step) {
         let quorum = &mut self.quorum;
         quorum.defers_appends = true;
@@ -91,25 +95,25 @@ impl Run {
             Step::Update { replica } => {
                 self.requests.push(quorum.update(&update_voter(*replica)));
             }
-            Step::Probed { probe, outcome } => {
-                let sent = quorum.probes.len();
-                if let Some(probe) = sent.checked_sub(probe + 1) {
-                    let id = quorum.probes[probe].id;
-                    let _ = quorum.complete_probe_with_id(id, *outcome);
+            Step::ApiVersionsResponse { index, outcome } => {
+                let sent = quorum.api_versions_requests.len();
+                if let Some(index) = sent.checked_sub(index + 1) {
+                    let id = quorum.api_versions_requests[index].id;
+                    let _ = quorum.complete_api_versions_with_id(id, *outcome);
                 }
             }
-            Step::Fetch { replica, before_end } => {
+            Step::Fetch { replica, lag } => {
                 if replica.id != LEADER {
-                    quorum.fetch(*replica, quorum.end - before_end);
+                    quorum.fetch(*replica, quorum.end_offset - lag);
                 }
             }
             Step::Append => quorum.append(),
-            Step::Wait { ms } => quorum.advance(*ms),
+            Step::AdvanceTime { ms } => quorum.advance(*ms),
         }
     }
 
     /// The offset of the latest `VotersRecord`, in the log or queued.
-    fn last_written(&self) -> Option<i64> {
+    fn latest_voters_offset(&self) -> Option<i64> {
         let queued = self.quorum.queued.last().map(|queued| queued.base_offset);
         queued.or_else(|| self.quorum.log.voters_offset())
     }
@@ -119,21 +123,21 @@ impl Run {
 /// end of a run, every request must have a response.
 fn after_each_step<C>(check: impl Fn() -> C)
 where
-    C: FnMut(&Run, &Step) -> TestCaseResult,
+    C: FnMut(&Fixture, &Step) -> TestCaseResult,
 {
     let mut runner = TestRunner::new(cases(CASES));
     let result = runner.run(&prop::collection::vec(step(), 1..80), |steps| {
-        let mut run = Run { quorum: Quorum::caught_up([1, 2, 3]), requests: Vec::new() };
+        let mut fixture = Fixture { quorum: Quorum::caught_up([1, 2, 3]), requests: Vec::new() };
         let mut check = check();
         for step in &steps {
-            run.step(step);
-            check(&run, step)?;
+            fixture.step(step);
+            check(&fixture, step)?;
         }
         // Resigning completes all requests. `Quorum` asserts that no request gets two responses.
-        run.quorum.resign();
-        for request in &run.requests {
+        fixture.quorum.resign();
+        for request in &fixture.requests {
             prop_assert!(
-                run.quorum.error_code(*request).is_some(),
+                fixture.quorum.error_code(*request).is_some(),
                 "{:?} has no response",
                 request
             );
@@ -150,9 +154,9 @@ fn a_voters_record_is_written_only_after_the_previous_one_is_committed() {
     after_each_step(|| {
         let mut written = None;
         let mut high_watermark = None;
-        move |run, _| {
-            prop_assert!(run.quorum.queued.len() <= 1);
-            let latest = run.last_written();
+        move |fixture, _| {
+            prop_assert!(fixture.quorum.queued.len() <= 1);
+            let latest = fixture.latest_voters_offset();
             if latest != written {
                 // The previous `VotersRecord` was committed before this step.
                 prop_assert!(
@@ -161,8 +165,8 @@ fn a_voters_record_is_written_only_after_the_previous_one_is_committed() {
                 );
                 written = latest;
             }
-            high_watermark = run.quorum.leader.high_watermark();
-            let (in_log, queued) = (run.quorum.log.voters_offset(), &run.quorum.queued);
+            high_watermark = fixture.quorum.leader.high_watermark();
+            let (in_log, queued) = (fixture.quorum.log.voters_offset(), &fixture.quorum.queued);
             prop_assert!(queued.is_empty() || in_log < high_watermark);
             Ok(())
         }
@@ -172,10 +176,12 @@ fn a_voters_record_is_written_only_after_the_previous_one_is_committed() {
 #[test]
 fn each_request_gets_one_response() {
     after_each_step(|| {
-        |run, _| {
-            let waiting =
-                run.requests.iter().filter(|request| run.quorum.error_code(**request).is_none());
-            prop_assert!(waiting.count() <= usize::from(run.quorum.is_pending()));
+        |fixture, _| {
+            let pending = fixture
+                .requests
+                .iter()
+                .filter(|request| fixture.quorum.error_code(**request).is_none());
+            prop_assert!(pending.count() <= usize::from(fixture.quorum.is_pending()));
             Ok(())
         }
     });
@@ -184,10 +190,11 @@ fn each_request_gets_one_response() {
 #[test]
 fn consecutive_voter_sets_differ_by_one_voter_and_their_majorities_overlap() {
     after_each_step(|| {
-        |run, step| {
+        |fixture, step| {
             let Step::Append = step else { return Ok(()) };
-            let sets: Vec<&VoterSet> = run.quorum.log.voter_sets().map(|(_, set)| set).collect();
-            for pair in sets.windows(2) {
+            let voter_sets: Vec<&VoterSet> =
+                fixture.quorum.log.voter_sets().map(|(_, set)| set).collect();
+            for pair in voter_sets.windows(2) {
                 let [one, next] = pair else { unreachable!() };
                 let removed = one.keys().filter(|key| !next.keys().any(|other| other == *key));
                 let added = next.keys().filter(|key| !one.keys().any(|other| other == *key));
@@ -202,8 +209,8 @@ fn consecutive_voter_sets_differ_by_one_voter_and_their_majorities_overlap() {
 #[test]
 fn a_leader_outside_the_committed_voter_set_requests_resignation() {
     after_each_step(|| {
-        |run, _| {
-            let Quorum { leader, log, .. } = &run.quorum;
+        |fixture, _| {
+            let Quorum { leader, log, .. } = &fixture.quorum;
             let committed = leader.high_watermark().and_then(|high_watermark| {
                 let below = log.voter_sets().filter(|(offset, _)| *offset < high_watermark);
                 below.last().map(|(_, set)| set.clone())
@@ -220,11 +227,11 @@ fn a_leader_outside_the_committed_voter_set_requests_resignation() {
 #[test]
 fn a_change_ends_by_its_deadline() {
     after_each_step(|| {
-        |run, _| {
-            let deadline: Option<Monotonic> = run.quorum.changes.next_deadline();
-            prop_assert_eq!(deadline.is_some(), run.quorum.is_pending());
-            // `Wait` calls `handle_timeout`, so no deadline is in the past.
-            prop_assert!(deadline.is_none_or(|deadline| deadline > run.quorum.now));
+        |fixture, _| {
+            let deadline: Option<Monotonic> = fixture.quorum.changes.next_deadline();
+            prop_assert_eq!(deadline.is_some(), fixture.quorum.is_pending());
+            // `AdvanceTime` calls `handle_timeout`, so no deadline is in the past.
+            prop_assert!(deadline.is_none_or(|deadline| deadline > fixture.quorum.now));
             Ok(())
         }
     });
@@ -238,11 +245,11 @@ fn random_runs_change_the_voter_set() {
     let steps = prop::collection::vec(step(), 80);
     for _ in 0..100 {
         let steps = steps.new_tree(&mut runner).unwrap().current();
-        let mut run = Run { quorum: Quorum::caught_up([1, 2, 3]), requests: Vec::new() };
+        let mut fixture = Fixture { quorum: Quorum::caught_up([1, 2, 3]), requests: Vec::new() };
         for step in &steps {
-            run.step(step);
+            fixture.step(step);
         }
-        changes += run.quorum.log.voter_sets().len() - 1;
+        changes += fixture.quorum.log.voter_sets().len() - 1;
     }
     assert!(changes > 100, "{changes}");
 }

@@ -37,7 +37,7 @@ fn a_batch_at_an_unexpected_offset_is_rejected() {
 
 // A deposed leader truncates its uncommitted records, and the new leader's records replace them.
 #[test]
-fn records_that_replace_truncated_ones_are_read() {
+fn control_records_at_truncated_offsets_are_re_read() {
     let mut log = ControlLog::new(VoterSet::empty());
     log.on_control_batch(0, &[leader_change(), version(), voters_record([1, 2, 3])]).unwrap();
     log.on_control_batch(3, &[voters_record([1, 2])]).unwrap();

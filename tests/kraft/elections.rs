@@ -17,7 +17,7 @@ use kafka_coordination::kraft::voters::{Endpoint, Endpoints, KRaftVersion, Voter
 use kafka_coordination::kraft::{Correlation, ElectionState, Fatal, ReplicaEffect, Storage};
 use kafka_coordination::{ErrorCode, Monotonic};
 
-/// A voter of three that has sent pre-vote requests to 2 and 3 in epoch 5.
+/// One of three voters, which has sent pre-vote requests to voters 2 and 3 in epoch 5.
 fn prospective() -> (Host, [Correlation; 2]) {
     let mut host = Host::unattached();
     host.advance(1_000);
@@ -26,10 +26,10 @@ fn prospective() -> (Host, [Correlation; 2]) {
     (host, requested)
 }
 
-/// A voter of three that has won the pre-vote and sent vote requests to 2 and 3 in epoch 6.
+/// One of three voters, which has won the pre-vote and sent vote requests to 2 and 3 in epoch 6.
 fn candidate() -> (Host, [Correlation; 2]) {
-    let (mut host, [two, _]) = prospective();
-    host.respond(two, vote_response(true, 5));
+    let (mut host, [voter_2_request, _]) = prospective();
+    host.respond(voter_2_request, vote_response(true, 5));
     assert_eq!(host.role_and_epoch(), (Candidate, 6));
     let requested = vote_requests(&mut host, false);
     (host, requested)
@@ -41,16 +41,18 @@ fn vote_requests(host: &mut Host, is_pre_vote: bool) -> [Correlation; 2] {
     host.tick();
     let requested = host.take_requests();
     let epoch = host.role_and_epoch().1;
-    let [(two, to_two, Request::Vote(one)), (three, to_three, Request::Vote(other))] =
-        &requested[..]
+    let [
+        (voter_2_request, first_node, Request::Vote(one)),
+        (voter_3_request, second_node, Request::Vote(other)),
+    ] = &requested[..]
     else {
         panic!("{requested:?}")
     };
-    assert_eq!((to_two.id, to_three.id), (2, 3));
+    assert_eq!((first_node.id, second_node.id), (2, 3));
     for vote in [one, other] {
         assert_eq!((vote.epoch, vote.is_pre_vote, vote.candidate), (epoch, is_pre_vote, key(1)));
     }
-    [*two, *three]
+    [*voter_2_request, *voter_3_request]
 }
 
 fn appended_batches(host: &Host) -> Vec<&BatchContent> {
@@ -85,10 +87,10 @@ fn a_leader_first_writes_its_voters_and_granting_voters() {
 /// testVoteResponseIgnoredAfterBecomingFollower.
 #[test]
 fn a_vote_is_ignored_once_there_is_a_leader() {
-    let (mut host, [two, three]) = candidate();
+    let (mut host, [voter_2_request, voter_3_request]) = candidate();
     host.begin_quorum_epoch(3, 6);
     assert_eq!((host.role_and_epoch(), host.leader_id()), ((Follower, 6), Some(3)));
-    for late in [two, three] {
+    for late in [voter_2_request, voter_3_request] {
         host.respond(late, vote_response(true, 6));
     }
     assert_eq!((host.role_and_epoch(), host.leader_id()), ((Follower, 6), Some(3)));
@@ -105,34 +107,34 @@ fn cluster_authorization_failed_is_fatal() {
         assert_eq!(host.replica.fatal(), Some(&Fatal::Unauthorised));
         assert_eq!(host.replica.next_deadline(), None);
     };
-    let (host, [two, _]) = candidate();
-    check(host, two, Response::Vote(Answer::failed(error)));
+    let (host, [voter_2_request, _]) = candidate();
+    check(host, voter_2_request, Response::Vote(Answer::failed(error)));
 
     let mut host = Host::unattached();
     host.elect(&[2]);
-    let two = host.take_requests()[0].0;
-    check(host, two, Response::BeginQuorumEpoch(Answer::failed(error)));
+    let voter_2_request = host.take_requests()[0].0;
+    check(host, voter_2_request, Response::BeginQuorumEpoch(Answer::failed(error)));
 
     let mut host = Host::leader();
     host.replica.resign(6, host.now).expect("is the leader");
     host.tick();
     assert_eq!(host.role_and_epoch(), (Resigned, 6));
     host.tick();
-    let two = host.take_requests()[0].0;
-    check(host, two, Response::EndQuorumEpoch(Answer::failed(error)));
+    let voter_2_request = host.take_requests()[0].0;
+    check(host, voter_2_request, Response::EndQuorumEpoch(Answer::failed(error)));
 
     let mut host = Host::follower();
     host.tick();
-    let two = host.take_requests()[0].0;
-    check(host, two, Response::Fetch(Answer::failed(error)));
+    let voter_2_request = host.take_requests()[0].0;
+    check(host, voter_2_request, Response::Fetch(Answer::failed(error)));
 }
 
 /// Votes are counted against the latest voter set in the log, committed or not.
 #[test]
 fn an_uncommitted_voter_set_counts_in_an_election() {
     let mut disk = storage(&[1, 2, 3], &[(9, 4)], ElectionState::with_unknown_leader(5, []));
-    let four = ControlRecord::Voters(VoterSet::new([1, 2, 3, 4].map(voter)));
-    disk.control.on_control_batch(10, &[four]).expect("contiguous");
+    let four_voters = ControlRecord::Voters(VoterSet::new([1, 2, 3, 4].map(voter)));
+    disk.control.on_control_batch(10, &[four_voters]).expect("contiguous");
     disk.log.append(10, 4);
     let mut host = Host::start(config(), disk);
     host.advance(1_000);
@@ -170,19 +172,22 @@ fn a_voter_without_known_endpoints_gets_no_request() {
 
 #[test]
 fn a_vote_of_another_epoch_is_ignored() {
-    let (mut host, [two, _]) = candidate();
-    host.respond(two, vote_response(true, 5));
+    let (mut host, [voter_2_request, _]) = candidate();
+    host.respond(voter_2_request, vote_response(true, 5));
     assert_eq!(host.role_and_epoch(), (Candidate, 6));
-    let (mut host, [two, _]) = candidate();
-    host.respond(two, vote_response(true, 7));
+    let (mut host, [voter_2_request, _]) = candidate();
+    host.respond(voter_2_request, vote_response(true, 7));
     assert_eq!(host.role_and_epoch(), (Unattached, 7));
 }
 
 /// Kafka retries at once, repeatedly, until the election is over.
 #[test]
 fn a_vote_request_with_an_invalid_voter_key_is_retried_after_a_backoff() {
-    let (mut host, [two, _]) = candidate();
-    host.respond(two, Response::Vote(peer_response(ErrorCode::InvalidVoterKey, None, 6, false)));
+    let (mut host, [voter_2_request, _]) = candidate();
+    host.respond(
+        voter_2_request,
+        Response::Vote(peer_response(ErrorCode::InvalidVoterKey, None, 6, false)),
+    );
     host.tick();
     host.advance(19);
     assert_eq!((host.take_requests(), host.role_and_epoch()), (Vec::new(), (Candidate, 6)));
@@ -194,8 +199,8 @@ fn a_vote_request_with_an_invalid_voter_key_is_retried_after_a_backoff() {
 #[test]
 fn the_only_voter_leads_at_once_and_notifies_the_host_once_its_epoch_is_committed() {
     let mut host = Host::single_voter_leader();
-    let kinds = |effects: &[ReplicaEffect]| {
-        let kinds = effects.iter().filter_map(|effect| match effect {
+    let summaries = |effects: &[ReplicaEffect]| {
+        let summaries = effects.iter().filter_map(|effect| match effect {
             ReplicaEffect::Append(batch) => {
                 Some(format!("append {}..{}", batch.base_offset, batch.last_offset))
             }
@@ -206,10 +211,10 @@ fn the_only_voter_leads_at_once_and_notifies_the_host_once_its_epoch_is_committe
             }
             _ => None,
         });
-        kinds.collect::<Vec<_>>()
+        summaries.collect::<Vec<_>>()
     };
     let expected = ["append 10..12", "flush 13", "committed 13", "Some(1) leads 6"];
-    assert_eq!(kinds(&host.effects), expected);
+    assert_eq!(summaries(&host.effects), expected);
     // No timer is due.
     assert_eq!(host.replica.next_deadline(), None);
     host.tick();
@@ -273,7 +278,7 @@ fn an_early_or_repeated_handle_timeout_is_harmless() {
 }
 
 #[test]
-fn a_prospective_voter_keeps_requesting_votes_during_shutdown_without_spinning() {
+fn a_prospective_voter_keeps_requesting_votes_during_shutdown_without_busy_looping() {
     let mut host = Host::unattached();
     host.advance(1_000);
     assert_eq!(host.role_and_epoch(), (Prospective, 5));
@@ -295,7 +300,7 @@ fn a_prospective_voter_keeps_requesting_votes_during_shutdown_without_spinning()
     }
     assert!(host.effects.contains(&ReplicaEffect::ShutdownCompleted { is_graceful: false }));
     assert!(host.take_requests().iter().any(|(_, _, request)| matches!(request, Request::Vote(_))));
-    // Two voters get a new request after each timeout of two seconds.
+    // Two voters get a new vote request after each request timeout of two seconds.
     assert!(wake_ups < 100, "{wake_ups}");
 }
 
@@ -306,10 +311,10 @@ fn no_replica_leads_at_the_maximum_offset() {
         let election = ElectionState::with_unknown_leader(5, []);
         let mut host = Host::start(config(), storage(&[1], &[(last_offset, 4)], election));
         host.tick();
-        let (kind, _) = host.role_and_epoch();
+        let (role, _) = host.role_and_epoch();
         let is_written = host.replica.log().end_offset() == i64::MAX
             && host.effects.iter().any(|effect| matches!(effect, ReplicaEffect::Append(_)));
-        assert!(kind == Resigned || is_written, "{kind:?} {:?}", host.replica.log());
+        assert!(role == Resigned || is_written, "{role:?} {:?}", host.replica.log());
         assert_eq!(host.replica.fatal(), None);
     }
 }

@@ -53,7 +53,8 @@ fn fetch(
     fetch_with_header(host, &header(), log_end, leader_epoch, max_wait_ms, high_watermark)
 }
 
-/// The error, whether there are records, the diverging epoch, and the high watermark.
+/// Returns a fetch response's error code, whether it has records, its diverging epoch, and its high
+/// watermark.
 fn summary(replies: &[Reply]) -> (ErrorCode, bool, Option<OffsetAndEpoch>, Option<i64>) {
     let [Reply::Fetch(response)] = replies else { panic!("{replies:?}") };
     let Some(partition) = &response.partition else { return (response.error, false, None, None) };
@@ -87,7 +88,7 @@ pub(super) fn append(host: &mut Host, count: usize) {
     host.tick();
 }
 
-fn state(host: &Host, id: i32) -> Option<&ReplicaState> {
+fn replica_state(host: &Host, id: i32) -> Option<&ReplicaState> {
     match host.replica.inspect().state() {
         EpochState::Leader(leader) => leader.replica(&key(id)),
         state => panic!("{state:?}"),
@@ -134,7 +135,7 @@ fn a_fetch_completes_at_once_on_new_data_an_error_or_zero_max_wait() {
 /// A replica cannot return to an earlier epoch. After rejecting its fetches for one fetch timeout,
 /// the leader bumps its epoch above the replica's, unless the replica's log diverges from its own.
 #[test]
-fn a_leader_moves_past_the_later_epoch_of_a_fetcher() {
+fn a_leader_bumps_its_epoch_above_the_later_epoch_of_a_fetcher() {
     for (log_end, expected) in [((13, 6), 10), ((4, 4), 10), ((14, 6), 6), ((9, 7), 6)] {
         let mut host = Host::single_voter_leader();
         for ms in [0, 1_000, 999] {
@@ -159,7 +160,7 @@ fn a_fetch_is_still_delayed_after_10_000_fetches_with_the_maximum_wait() {
     for _ in 0..10_000 {
         assert_eq!(fetch(&mut host, (13, 6), 6, i32::MAX, Unsupported), []);
     }
-    // The limit of delayed fetches is reached, so an earlier fetch completes instead.
+    // The limit of delayed fetches is reached, so an earlier fetch is completed to make room.
     let completed = fetch(&mut host, (13, 6), 6, 500, Unsupported);
     assert_eq!(summary(&completed), (ErrorCode::None, false, None, Some(13)));
     host.advance(499);
@@ -195,16 +196,16 @@ fn a_fetch_offset_inside_a_batch_counts_as_the_base_offset() {
     append(&mut host, 2);
     host.serve_fetch(&fetch_request(2, (15, 6), 6));
     assert_eq!(host.replica.log().high_watermark(), 15);
-    let caught_up = state(&host, 2).and_then(ReplicaState::last_caught_up);
+    let caught_up = replica_state(&host, 2).and_then(ReplicaState::last_caught_up);
     assert_eq!(caught_up, Some(host.now));
     host.now = host.now.saturating_add(10);
     let replies = host.serve_fetch_in_batch(&fetch_request(2, (14, 6), 6), 13);
     let response = partition_of(&replies[0]);
     let read = response.body.records.expect("the response has records");
     assert_eq!(read.from, 14);
-    let two = state(&host, 2).expect("a voter");
-    assert_eq!((two.end_offset(), two.last_fetch()), (Some(13), Some(host.now)));
-    assert_eq!(two.last_caught_up(), caught_up);
+    let voter_2 = replica_state(&host, 2).expect("a voter");
+    assert_eq!((voter_2.end_offset(), voter_2.last_fetch()), (Some(13), Some(host.now)));
+    assert_eq!(voter_2.last_caught_up(), caught_up);
     assert_eq!(host.replica.log().high_watermark(), 15);
 }
 
@@ -299,22 +300,22 @@ fn a_delayed_fetch_completes_on_a_new_high_watermark_if_its_version_supports_tha
     // No replica knows a high watermark.
     for known in [Unknown, Unsupported] {
         let mut host = Host::leader();
-        let mut by_observer = fetch_request(7, (13, 6), 6);
-        by_observer.high_watermark = known;
-        assert_eq!(immediate_response(&mut host, &by_observer), None);
-        // Then 13 is committed, and all delayed fetches complete.
+        let mut observer_fetch = fetch_request(7, (13, 6), 6);
+        observer_fetch.high_watermark = known;
+        assert_eq!(immediate_response(&mut host, &observer_fetch), None);
+        // Then the high watermark reaches 13, and all delayed fetches complete.
         let replies = host.serve_fetch(&fetch_request(2, (13, 6), 6));
         assert_eq!(replies.len(), 2, "{replies:?}");
         for reply in replies {
             let response = partition_of(&reply);
             assert_eq!((response.error, response.body.high_watermark), (ErrorCode::None, Some(13)));
         }
-        for (known, waits) in
+        for (known, is_delayed) in
             [(Unsupported, true), (At(13), true), (At(14), true), (At(12), false), (Unknown, false)]
         {
-            by_observer.high_watermark = known;
-            let response = immediate_response(&mut host, &by_observer);
-            assert_eq!(response.is_none(), waits, "{known:?}");
+            observer_fetch.high_watermark = known;
+            let response = immediate_response(&mut host, &observer_fetch);
+            assert_eq!(response.is_none(), is_delayed, "{known:?}");
             if let Some(response) = response {
                 assert_eq!((response.body.high_watermark, response.body.records), (Some(13), None));
             }
@@ -325,13 +326,13 @@ fn a_delayed_fetch_completes_on_a_new_high_watermark_if_its_version_supports_tha
 /// testPurgatoryFetchSatisfiedByWrite, testPurgatoryFetchTimeout.
 #[test]
 fn delayed_fetches_complete_in_order_of_arrival() {
-    let waiting =
+    let delayed_fetch =
         |id| FetchRecordsRequest { high_watermark: At(13), ..fetch_request(id, (13, 6), 6) };
     let mut host = Host::leader();
     host.serve_fetch(&fetch_request(2, (13, 6), 6));
     let mut ids = Vec::new();
     for id in [8, 7, 9, 3] {
-        assert_eq!(immediate_response(&mut host, &waiting(id)), None);
+        assert_eq!(immediate_response(&mut host, &delayed_fetch(id)), None);
         ids.push(id);
     }
     append(&mut host, 1);
@@ -375,10 +376,10 @@ fn delayed_fetches_fail_when_the_leadership_ends() {
     ];
     for (transition, leader_id, epoch) in transitions {
         let mut host = Host::leader();
-        let mut waiting = fetch_request(3, (13, 6), 6);
-        waiting.high_watermark = Unsupported;
+        let mut delayed_fetch = fetch_request(3, (13, 6), 6);
+        delayed_fetch.high_watermark = Unsupported;
         host.serve_fetch(&fetch_request(2, (13, 6), 6));
-        assert_eq!(immediate_response(&mut host, &waiting), None);
+        assert_eq!(immediate_response(&mut host, &delayed_fetch), None);
         transition(&mut host);
         let replies = host.effects.iter().filter_map(|effect| match effect {
             ReplicaEffect::Reply { reply: Reply::Fetch(response), .. } => {

@@ -3,7 +3,7 @@
 use crate::host::{Host, config, empty_fetch_response, key, storage, voter};
 use crate::peers::Transition;
 use crate::peers::{
-    fetch_failed, fetch_response, led_by, not_leader, peer_response, vote_response,
+    fetch_error_response, fetch_response, led_by, not_leader_response, peer_response, vote_response,
 };
 use crate::random::ZeroRandom;
 use bytes::Bytes;
@@ -25,14 +25,14 @@ pub(super) fn batch(base_offset: i64, last_offset: i64, epoch: i32) -> LogBatch 
     LogBatch { base_offset, last_offset, epoch, content }
 }
 
-pub(super) fn control(base_offset: i64, epoch: i32, records: Vec<ControlRecord>) -> LogBatch {
+pub(super) fn control_batch(base_offset: i64, epoch: i32, records: Vec<ControlRecord>) -> LogBatch {
     let last_offset = base_offset + i64::try_from(records.len()).expect("a few") - 1;
     let content =
         BatchContent::Encoded { bytes: Bytes::from_static(b"batch"), control: Some(records) };
     LogBatch { base_offset, last_offset, epoch, content }
 }
 
-pub(super) fn records(
+pub(super) fn fetched_records(
     batches: Vec<LogBatch>,
     high_watermark: i64,
 ) -> FetchedRecords<Vec<LogBatch>> {
@@ -66,7 +66,7 @@ pub(super) fn truncate(host: &mut Host) -> i64 {
     end
 }
 
-fn flushes(host: &Host) -> bool {
+fn has_flush_effect(host: &Host) -> bool {
     host.effects.iter().any(|effect| matches!(effect, ReplicaEffect::Flush { .. }))
 }
 
@@ -80,7 +80,7 @@ fn fetch_offset(request: &Request) -> i64 {
 /// testFollowerReplication, testObserverReplication; KAFKA-17332: a controller may be made a voter
 /// at any time.
 #[test]
-fn a_voter_or_potential_voter_flushes_what_it_fetches() {
+fn a_voter_or_potential_voter_flushes_fetched_records() {
     for (voters, can_become_voter, is_flushed) in [
         (&[1, 2, 3][..], true, true),
         (&[1, 2, 3], false, true),
@@ -91,9 +91,9 @@ fn a_voter_or_potential_voter_flushes_what_it_fetches() {
         config.can_become_voter = can_become_voter;
         let election = led_by(2);
         let mut host = Host::start(config, storage(voters, &[(9, 4)], election));
-        host.fetch(2, records(vec![batch(10, 11, 5), batch(12, 12, 5)], 10));
+        host.fetch(2, fetched_records(vec![batch(10, 11, 5), batch(12, 12, 5)], 10));
         assert_eq!(host.replica.log().end(), OffsetAndEpoch::new(13, 5));
-        assert_eq!(flushes(&host), is_flushed);
+        assert_eq!(has_flush_effect(&host), is_flushed);
         assert_eq!(next_fetch(&mut host).2, (13, 5));
     }
 }
@@ -102,16 +102,16 @@ fn a_voter_or_potential_voter_flushes_what_it_fetches() {
 #[test]
 fn a_high_watermark_is_applied_without_records_and_sent_with_the_next_fetch() {
     let mut host = Host::follower();
-    let (correlation, _, _, known) = next_fetch(&mut host);
-    assert_eq!(known, KnownHighWatermark::Unknown);
+    let (correlation, _, _, high_watermark) = next_fetch(&mut host);
+    assert_eq!(high_watermark, KnownHighWatermark::Unknown);
     host.respond(correlation, fetch_response(2, 5, empty_fetch_response(Some(4))));
     assert_eq!(host.delivered(), [(0, 4)]);
-    let (correlation, _, _, known) = next_fetch(&mut host);
-    assert_eq!(known, KnownHighWatermark::At(4));
+    let (correlation, _, _, high_watermark) = next_fetch(&mut host);
+    assert_eq!(high_watermark, KnownHighWatermark::At(4));
     // A high watermark beyond the local log is capped at the log end offset.
     host.respond(correlation, fetch_response(2, 5, empty_fetch_response(Some(99))));
     assert_eq!(host.delivered(), [(4, 10)]);
-    assert!(!flushes(&host), "no records were fetched");
+    assert!(!has_flush_effect(&host), "no records were fetched");
     assert_eq!(next_fetch(&mut host).3, KnownHighWatermark::At(10));
 }
 
@@ -119,7 +119,7 @@ fn a_high_watermark_is_applied_without_records_and_sent_with_the_next_fetch() {
 #[test]
 fn batches_are_appended_up_to_the_first_of_a_later_epoch() {
     let mut host = Host::follower();
-    host.fetch(2, records(vec![batch(10, 11, 5), batch(12, 12, 6), batch(13, 13, 5)], 10));
+    host.fetch(2, fetched_records(vec![batch(10, 11, 5), batch(12, 12, 6), batch(13, 13, 5)], 10));
     assert_eq!(host.replica.log().end(), OffsetAndEpoch::new(12, 5));
     assert_eq!(next_fetch(&mut host).2, (12, 5));
 }
@@ -128,9 +128,9 @@ fn batches_are_appended_up_to_the_first_of_a_later_epoch() {
 fn a_control_batch_that_contradicts_its_offsets_is_not_appended() {
     let mut host = Host::follower();
     let change = LeaderChange { leader_id: 2, voters: vec![1, 2, 3], granting_voters: vec![2] };
-    let mut invalid = control(10, 5, vec![ControlRecord::LeaderChange(change)]);
+    let mut invalid = control_batch(10, 5, vec![ControlRecord::LeaderChange(change)]);
     invalid.last_offset = 11;
-    host.fetch(2, records(vec![invalid], 10));
+    host.fetch(2, fetched_records(vec![invalid], 10));
     assert_eq!(host.replica.log().end_offset(), 10);
     assert!(!host.effects.iter().any(|effect| matches!(effect, ReplicaEffect::Append(_))));
     assert_eq!(host.replica.fatal(), None);
@@ -152,7 +152,7 @@ fn a_diverged_log_is_reconciled_with_the_leaders() {
         requested.push((offset, epoch));
         let LogPosition::Diverging(end) = leader.position(offset, epoch) else {
             let rest = [(4, 6, 3), (7, 9, 5)].map(|(base, last, epoch)| batch(base, last, epoch));
-            host.respond(correlation, fetch_response(2, 5, records(rest.to_vec(), 0)));
+            host.respond(correlation, fetch_response(2, 5, fetched_records(rest.to_vec(), 0)));
             break;
         };
         host.respond(correlation, fetch_response(2, 5, diverging(end.offset, end.epoch)));
@@ -184,10 +184,10 @@ fn an_epoch_without_records_is_truncated_too() {
 /// restarts.
 #[test]
 fn a_voters_record_at_a_truncated_offset_is_applied() {
-    let with_four = ControlRecord::Voters(VoterSet::new([1, 2, 3, 4].map(voter)));
+    let with_voter_4 = ControlRecord::Voters(VoterSet::new([1, 2, 3, 4].map(voter)));
     let without_local = ControlRecord::Voters(VoterSet::new([2, 3].map(voter)));
     let mut disk = storage(&[1, 2, 3], &[(9, 4)], led_by(2));
-    disk.control.on_control_batch(10, &[with_four]).expect("contiguous");
+    disk.control.on_control_batch(10, &[with_voter_4]).expect("contiguous");
     disk.log.append(10, 4);
     let mut host = Host::start(config(), disk);
     let ids = |host: &Host| host.replica.latest_voters().voters.ids().collect::<Vec<_>>();
@@ -195,7 +195,7 @@ fn a_voters_record_at_a_truncated_offset_is_applied() {
     host.fetch(2, diverging(10, 4));
     truncate(&mut host);
     assert_eq!(ids(&host), [1, 2, 3]);
-    host.fetch(2, records(vec![control(10, 5, vec![without_local])], 0));
+    host.fetch(2, fetched_records(vec![control_batch(10, 5, vec![without_local])], 0));
     assert_eq!(ids(&host), [2, 3]);
     assert!(host.replica.is_observer());
     assert_eq!(host.replica.control_log().next_offset(), 11);
@@ -214,11 +214,14 @@ fn records_from_a_former_leader_are_ignored() {
         let mut host = Host::follower();
         let (correlation, ..) = next_fetch(&mut host);
         transition(&mut host);
-        let kind = host.role_and_epoch();
-        assert_eq!(kind.0, state);
+        let role_and_epoch = host.role_and_epoch();
+        assert_eq!(role_and_epoch.0, state);
         host.effects.clear();
-        host.respond(correlation, fetch_response(2, 5, records(vec![batch(10, 12, 5)], 13)));
-        assert_eq!((host.replica.log().end_offset(), host.role_and_epoch()), (10, kind));
+        host.respond(
+            correlation,
+            fetch_response(2, 5, fetched_records(vec![batch(10, 12, 5)], 13)),
+        );
+        assert_eq!((host.replica.log().end_offset(), host.role_and_epoch()), (10, role_and_epoch));
         assert_eq!(host.effects, []);
     }
 }
@@ -232,11 +235,11 @@ fn each_response_makes_progress_or_backs_off_the_connection() {
         ..empty_fetch_response(None)
     };
     let ok = |body| fetch_response(2, 5, body);
-    let failed = |error| fetch_failed(error, Some(2), 5);
+    let failed = |error| fetch_error_response(error, Some(2), 5);
     let leader = |offset| Some((2, offset));
     let bootstrap = Some((-2, 10));
     for (case, response, remaining_ms, next) in [
-        ("records", ok(records(vec![batch(10, 12, 5)], 10)), 2_000, leader(13)),
+        ("records", ok(fetched_records(vec![batch(10, 12, 5)], 10)), 2_000, leader(13)),
         ("committed", ok(empty_fetch_response(Some(10))), 2_000, leader(10)),
         ("diverging", ok(diverging(7, 4)), 2_000, leader(7)),
         ("existing snapshot", ok(snapshot(0, 0)), 2_000, leader(10)),
@@ -247,8 +250,13 @@ fn each_response_makes_progress_or_backs_off_the_connection() {
         ("invalid", failed(ErrorCode::InvalidRequest), REMAINING_MS, bootstrap),
         ("server error", failed(ErrorCode::UnknownServerError), REMAINING_MS, bootstrap),
         ("disconnected", Response::Failed(ErrorCode::BrokerNotAvailable), REMAINING_MS, bootstrap),
-        ("new leader", not_leader(Some(3), 6), 2_000, Some((3, 10))),
-        ("fenced", fetch_failed(ErrorCode::FencedLeaderEpoch, Some(3), 6), 2_000, Some((3, 10))),
+        ("new leader", not_leader_response(Some(3), 6), 2_000, Some((3, 10))),
+        (
+            "fenced",
+            fetch_error_response(ErrorCode::FencedLeaderEpoch, Some(3), 6),
+            2_000,
+            Some((3, 10)),
+        ),
     ] {
         let mut host = Host::follower();
         let (correlation, ..) = next_fetch(&mut host);
@@ -285,7 +293,7 @@ fn fetches_use_the_configured_max_bytes_and_max_wait() {
 fn responses_of_an_earlier_epoch_are_ignored() {
     let mut host = Host::follower();
     let (correlation, ..) = next_fetch(&mut host);
-    let body = records(vec![batch(10, 12, 4)], 13);
+    let body = fetched_records(vec![batch(10, 12, 4)], 13);
     host.respond(correlation, Response::Fetch(peer_response(ErrorCode::None, Some(3), 4, body)));
     assert_eq!((host.role_and_epoch(), host.leader_id()), ((Follower, 5), Some(2)));
     assert_eq!(host.replica.log().end_offset(), 10);
@@ -314,7 +322,7 @@ fn records_are_acknowledged_once_they_are_durable() {
     let (correlation, _, request) = host.take_only_request();
     assert_eq!(fetch_offset(&request), 10);
 
-    let response = fetch_response(2, 5, records(vec![batch(10, 12, 5)], 10));
+    let response = fetch_response(2, 5, fetched_records(vec![batch(10, 12, 5)], 10));
     host.replica.handle_response(correlation, response, &mut ZeroRandom, host.now);
     let mut flush = None;
     while let Some(effect) = host.replica.poll_effect() {
@@ -346,7 +354,7 @@ fn batches_that_do_not_continue_the_log_are_not_appended() {
         host.effects.clear();
         host.tick();
         let (correlation, ..) = host.take_only_request();
-        host.respond(correlation, fetch_response(2, 5, records(vec![invalid], 10)));
+        host.respond(correlation, fetch_response(2, 5, fetched_records(vec![invalid], 10)));
         assert_eq!(host.replica.log().end_offset(), 10);
         assert_eq!(host.replica.fatal(), None);
     }
@@ -470,21 +478,21 @@ fn an_observer_that_is_a_voter_after_a_truncation_flushes_and_fetches_again() {
     config.can_become_voter = false;
     let mut host = Host::start(config, storage(&[1, 2, 3], &[(9, 4)], led_by(2)));
     let others = ControlRecord::Voters(VoterSet::new([2, 3].map(voter)));
-    host.fetch(2, records(vec![batch(10, 11, 5), control(12, 5, vec![others])], 0));
-    assert!(host.replica.is_observer() && !flushes(&host));
+    host.fetch(2, fetched_records(vec![batch(10, 11, 5), control_batch(12, 5, vec![others])], 0));
+    assert!(host.replica.is_observer() && !has_flush_effect(&host));
     host.fetch(2, diverging(12, 5));
     assert_eq!(truncate(&mut host), 12);
     host.execute_effects();
-    assert!(!host.replica.is_observer() && flushes(&host));
+    assert!(!host.replica.is_observer() && has_flush_effect(&host));
     assert_eq!(next_fetch(&mut host).2, (12, 5));
 }
 
 #[test]
-fn the_high_watermark_does_not_fall_with_a_new_leader() {
+fn the_high_watermark_does_not_decrease_with_a_new_leader() {
     let mut host = Host::follower();
     host.fetch(2, empty_fetch_response(Some(9)));
     assert!(host.effects.contains(&ReplicaEffect::HighWatermark(9)));
-    // It leads, resigns, and follows another leader, which knows a lower high watermark.
+    // The replica is elected, resigns, and follows a leader that reports a lower high watermark.
     host.advance(2_000);
     host.tick();
     let (correlation, ..) = host.take_requests().pop().expect("a vote request is sent");

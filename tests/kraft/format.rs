@@ -1,4 +1,4 @@
-//! Formatting a node, and the configuration of its quorum.
+//! Formatting a node's storage (`kafka-storage.sh format`), and validating its quorum config.
 
 use crate::quorum::listener;
 use kafka_coordination::Timestamp;
@@ -49,7 +49,7 @@ fn a_dynamic_voter_is_parsed_from_id_host_port_and_directory_id() {
 }
 
 #[test]
-fn each_mistake_in_a_voter_has_its_error() {
+fn each_malformed_voter_string_has_a_specific_error() {
     let error = |string| voter(string).unwrap_err();
     assert_eq!(error("2h:8020:DIR"), ParseVoterError::NoAt);
     assert_eq!(error("@h:8020:DIR"), ParseVoterError::EmptyNodeId);
@@ -90,8 +90,8 @@ fn initial_voters_are_separated_by_commas() {
     for none in ["", " ", ",", ",,"] {
         assert_eq!(initial_voters(none), Err(ParseVotersError::NoVoters), "{none:?}");
     }
-    let twice = initial_voters("1@a:1:DIR,1@b:2:DIR");
-    assert_eq!(twice, Err(ParseVotersError::DuplicateNodeId { node_id: 1 }));
+    let duplicate = initial_voters("1@a:1:DIR,1@b:2:DIR");
+    assert_eq!(duplicate, Err(ParseVotersError::DuplicateNodeId { node_id: 1 }));
 }
 
 #[test]
@@ -166,8 +166,8 @@ fn a_consistent_configuration_is_accepted() {
         assert_eq!(node(roles).check(), Ok(()), "{roles:?}");
         assert_eq!(with_static_voters(roles).check(), Ok(()), "{roles:?}");
     }
-    let joins = NodeConfig { auto_join: true, ..node(ProcessRoles::Controller) };
-    assert_eq!(joins.check(), Ok(()));
+    let with_auto_join = NodeConfig { auto_join: true, ..node(ProcessRoles::Controller) };
+    assert_eq!(with_auto_join.check(), Ok(()));
 }
 
 #[test]
@@ -197,23 +197,23 @@ fn controllers_are_static_voters_and_brokers_are_not() {
 
 #[test]
 fn listeners_and_auto_join_must_match_the_process_roles() {
-    let mut unnamed = node(ProcessRoles::Controller);
-    unnamed.controller_listener_names.clear();
-    assert_eq!(unnamed.check(), Err(NodeConfigError::NoControllerListenerNames));
+    let mut no_listener_names = node(ProcessRoles::Controller);
+    no_listener_names.controller_listener_names.clear();
+    assert_eq!(no_listener_names.check(), Err(NodeConfigError::NoControllerListenerNames));
 
     // Listener names are upper-cased, but `controller.listener.names` is not.
-    let mut lower = node(ProcessRoles::Combined);
-    lower.controller_listener_names = vec!["controller".into()];
+    let mut lower_case = node(ProcessRoles::Combined);
+    lower_case.controller_listener_names = vec!["controller".into()];
     let error = NodeConfigError::ControllerListenerMissing { name: "controller".into() };
-    assert_eq!(lower.check(), Err(error));
+    assert_eq!(lower_case.check(), Err(error));
 
     let mut broker = node(ProcessRoles::Broker);
     broker.listeners.push(Endpoint::new("CONTROLLER", "b", 1));
     let listener = ListenerName::new("CONTROLLER");
     let error = NodeConfigError::BrokerListensAsController { listener: listener.clone() };
     assert_eq!(broker.check(), Err(error));
-    let joins = NodeConfig { auto_join: true, ..node(ProcessRoles::Broker) };
-    assert_eq!(joins.check(), Err(NodeConfigError::BrokerJoins));
+    let with_auto_join = NodeConfig { auto_join: true, ..node(ProcessRoles::Broker) };
+    assert_eq!(with_auto_join.check(), Err(NodeConfigError::BrokerJoins));
 
     let mut controller = node(ProcessRoles::Controller);
     controller.inter_broker_listener = Some(listener.clone());
@@ -263,9 +263,9 @@ fn a_controller_on_the_wildcard_address_advertises_its_static_voter_address() {
         listeners,
         [Endpoint::new("CONTROLLER", "", 9_093), Endpoint::new("OTHER", "", 9_095)]
     );
-    let mut reported = on_wildcard(node(ProcessRoles::Controller));
-    reported.advertised_listeners = vec![Endpoint::new("OTHER", "o", 1)];
-    assert_eq!(reported.advertised_controller_listeners()[1], Endpoint::new("OTHER", "o", 1));
+    let mut advertised = on_wildcard(node(ProcessRoles::Controller));
+    advertised.advertised_listeners = vec![Endpoint::new("OTHER", "o", 1)];
+    assert_eq!(advertised.advertised_controller_listeners()[1], Endpoint::new("OTHER", "o", 1));
 }
 
 fn request(node: &NodeConfig, initial_quorum: InitialQuorum) -> FormatRequest<'_> {
@@ -296,14 +296,17 @@ fn controllers() -> InitialQuorum {
 fn a_standalone_controller_is_its_only_voter() {
     let node = node(ProcessRoles::Controller);
     let plan = plan(&request(&node, InitialQuorum::Standalone)).unwrap();
-    let meta = plan.checkpoint_directory().unwrap();
-    assert_eq!((&*meta.path, meta.kind), ("/meta", DirectoryKind::DynamicMetadataVoter));
+    let metadata_directory = plan.checkpoint_directory().unwrap();
+    assert_eq!(
+        (&*metadata_directory.path, metadata_directory.kind),
+        ("/meta", DirectoryKind::DynamicMetadataVoter)
+    );
     let voters = plan.voters.clone().unwrap();
-    assert!(voters.is_only_voter(&ReplicaKey::new(1, meta.id)));
+    assert!(voters.is_only_voter(&ReplicaKey::new(1, metadata_directory.id)));
     let endpoint = voters.endpoint(1, &ListenerName::new("CONTROLLER")).unwrap();
     assert_eq!((&*endpoint.host, endpoint.port), ("localhost", 9_093));
     assert_eq!(plan.kraft_version, KRaftVersion::V1);
-    assert_ne!(plan.directories[1].id, meta.id);
+    assert_ne!(plan.directories[1].id, metadata_directory.id);
 
     // At its first start, the node finds itself in the voter set at offset -1, before the log.
     let mut log = ControlLog::new(kafka_coordination::kraft::voters::VoterSet::empty());
@@ -330,8 +333,8 @@ fn an_initial_controller_gets_its_listed_directory_id() {
 fn a_controller_outside_the_initial_voters_still_gets_their_voter_set() {
     let node = NodeConfig { node_id: 7, ..node(ProcessRoles::Controller) };
     let plan = plan(&request(&node, controllers())).unwrap();
-    let meta = plan.checkpoint_directory().unwrap();
-    assert_eq!(meta.kind, DirectoryKind::DynamicMetadataNonVoter);
+    let metadata_directory = plan.checkpoint_directory().unwrap();
+    assert_eq!(metadata_directory.kind, DirectoryKind::DynamicMetadataNonVoter);
     assert_eq!(plan.voters.as_ref().map(kafka_coordination::kraft::voters::VoterSet::len), Some(2));
 }
 
@@ -354,7 +357,7 @@ fn static_voters_mean_kraft_version_0_and_no_voters_in_the_checkpoint() {
     }
 }
 
-// KAFKA-19489: with both, two separate quorums could form.
+// KAFKA-19489: with both kinds of voters, two separate quorums could form.
 #[test]
 fn static_voters_and_initial_voters_exclude_each_other() {
     let node = with_static_voters(ProcessRoles::Controller);
@@ -387,23 +390,27 @@ fn a_controller_of_a_dynamic_quorum_needs_an_initial_quorum_option() {
 
 #[test]
 fn mandatory_options_are_required() {
-    let plain = node(ProcessRoles::Controller);
-    let fails = |change: fn(&mut FormatRequest<'_>), error| {
-        let mut request = request(&plain, InitialQuorum::NoControllers);
+    let controller = node(ProcessRoles::Controller);
+    let assert_fails = |change: fn(&mut FormatRequest<'_>), error| {
+        let mut request = request(&controller, InitialQuorum::NoControllers);
         change(&mut request);
         assert_eq!(plan(&request), Err(error));
     };
-    fails(|it| it.cluster_id = None, FormatError::NoClusterId);
-    fails(|it| it.directories.clear(), FormatError::NoDirectories);
+    assert_fails(|it| it.cluster_id = None, FormatError::NoClusterId);
+    assert_fails(|it| it.directories.clear(), FormatError::NoDirectories);
     let path = "/elsewhere".to_string();
-    fails(|it| it.metadata_directory = Some("/elsewhere"), FormatError::MetadataDirectory { path });
-    let negative = NodeConfig { node_id: -1, ..plain.clone() };
+    assert_fails(
+        |it| it.metadata_directory = Some("/elsewhere"),
+        FormatError::MetadataDirectory { path },
+    );
+    let negative = NodeConfig { node_id: -1, ..controller.clone() };
     let result = plan(&request(&negative, InitialQuorum::NoControllers));
     assert_eq!(result, Err(FormatError::NegativeNodeId { node_id: -1 }));
-    let unnamed = NodeConfig { controller_listener_names: Vec::new(), ..plain.clone() };
-    let result = plan(&request(&unnamed, InitialQuorum::NoControllers));
+    let no_listener_names =
+        NodeConfig { controller_listener_names: Vec::new(), ..controller.clone() };
+    let result = plan(&request(&no_listener_names, InitialQuorum::NoControllers));
     assert_eq!(result, Err(FormatError::NoControllerListenerName));
-    let no_roles = NodeConfig { roles: None, ..plain.clone() };
+    let no_roles = NodeConfig { roles: None, ..controller.clone() };
     let result = plan(&request(&no_roles, InitialQuorum::NoControllers));
     assert_eq!(result, Err(FormatError::NoRoles));
 }

@@ -1,5 +1,5 @@
-//! Requests and responses that are misaddressed or contradict the replica's state. Kafka terminates
-//! on some of them.
+//! Requests and responses that are for another cluster, partition or replica, or that contradict
+//! the replica's state. Kafka terminates on some of them.
 
 use crate::host::{Host, config, empty_fetch_response, endpoints, header, key, node, storage};
 use crate::peers::{fetch_request, vote_response};
@@ -14,7 +14,7 @@ use kafka_coordination::kraft::message::{
 use kafka_coordination::kraft::{ElectionState, Reply};
 
 /// Sends one request of each kind. Returns their top-level errors.
-fn errors(header: &RequestHeader<'_>) -> Vec<ErrorCode> {
+fn top_level_errors(header: &RequestHeader<'_>) -> Vec<ErrorCode> {
     let vote = |is_pre_vote| VoteRequest {
         voter: Some(key(1)),
         candidate: key(3),
@@ -82,20 +82,20 @@ fn error_of<T>(response: &Answer<T>) -> ErrorCode {
 /// testVoteRequestClusterIdValidation, and Kafka's equivalents for the other APIs.
 #[test]
 fn the_cluster_id_of_a_request_must_match_or_be_null() {
-    let of = |cluster_id| errors(&RequestHeader { cluster_id, ..header() });
-    assert_eq!(of(None), [ErrorCode::None; 6]);
-    assert_eq!(of(Some("cluster")), [ErrorCode::None; 6]);
-    assert_eq!(of(Some("")), [ErrorCode::InconsistentClusterId; 6]);
-    assert_eq!(of(Some("another")), [ErrorCode::InconsistentClusterId; 6]);
+    let errors_for = |cluster_id| top_level_errors(&RequestHeader { cluster_id, ..header() });
+    assert_eq!(errors_for(None), [ErrorCode::None; 6]);
+    assert_eq!(errors_for(Some("cluster")), [ErrorCode::None; 6]);
+    assert_eq!(errors_for(Some("")), [ErrorCode::InconsistentClusterId; 6]);
+    assert_eq!(errors_for(Some("another")), [ErrorCode::InconsistentClusterId; 6]);
 }
 
 #[test]
 fn a_request_for_another_partition_is_rejected() {
     let other_partition = RequestHeader { is_metadata_partition: false, ..header() };
-    assert_eq!(errors(&other_partition), [ErrorCode::InvalidRequest; 6]);
+    assert_eq!(top_level_errors(&other_partition), [ErrorCode::InvalidRequest; 6]);
 }
 
-/// A leader that sends `BeginQuorumEpoch` and does not serve fetches times out.
+/// A follower's fetch timeout expires if its leader sends `BeginQuorumEpoch` but serves no fetches.
 #[test]
 fn begin_quorum_epoch_does_not_reset_the_fetch_timeout() {
     let mut host = Host::follower();
@@ -128,7 +128,8 @@ fn the_preferred_successor_gets_the_pre_votes_of_the_others() {
     first.tick();
     for (correlation, to, request) in first.take_requests() {
         let Request::Vote(vote) = request else { continue };
-        // Replicas 3, 4 and 5 differ only in their ids. The resigned leader also grants.
+        // Replicas 3, 4 and 5 differ only in their ids. The resigned leader also grants its
+        // pre-vote.
         let vote = VoteRequest { voter: Some(key(3)), ..vote };
         let granted = other.vote(&vote).body;
         assert!(granted, "by {}", to.id);
@@ -139,7 +140,7 @@ fn the_preferred_successor_gets_the_pre_votes_of_the_others() {
 
 /// Kafka terminates on `EndQuorumEpoch` if the replica has no id.
 #[test]
-fn a_replica_without_id_follows_leaders_like_others() {
+fn a_replica_without_id_handles_begin_and_end_quorum_epoch() {
     let mut config = config();
     config.quorum.local_id = None;
     let unknown = ElectionState::with_unknown_leader(5, []);
@@ -179,7 +180,7 @@ fn another_leader_of_the_same_epoch_is_rejected() {
 }
 
 #[test]
-fn a_message_that_names_the_receiver_as_leader_is_rejected() {
+fn a_request_whose_leader_id_is_the_receivers_is_rejected() {
     let mut host = Host::unattached();
     host.effects.clear();
     let id = host.request_id();
@@ -244,7 +245,7 @@ fn a_replica_without_id_grants_no_vote() {
 
 /// The replica was the leader before it lost its disk.
 #[test]
-fn a_replica_that_is_wrongly_named_as_leader_knows_no_leader() {
+fn a_replica_ignores_its_own_id_as_the_leader_id_of_a_response() {
     for epoch in [5, 7] {
         let mut host = Host::unattached();
         host.effects.clear();
@@ -297,7 +298,7 @@ fn fetch_snapshot_from_the_leader_itself_or_out_of_range_is_rejected() {
 }
 
 #[test]
-fn a_response_that_names_another_leader_of_the_same_epoch_is_ignored() {
+fn a_response_with_another_leader_for_the_same_epoch_is_ignored() {
     for error in [ErrorCode::NotLeaderOrFollower, ErrorCode::FencedLeaderEpoch] {
         let mut host = Host::follower();
         host.effects.clear();
@@ -316,7 +317,7 @@ fn a_response_that_names_another_leader_of_the_same_epoch_is_ignored() {
         assert_eq!(host.replica.fatal(), None);
         let state = host.replica.inspect().state();
         assert_eq!((state.kind(), state.leader_id()), (Follower, Some(2)));
-        // Another node gets a request meanwhile, and the leader again after its backoff.
+        // A bootstrap server gets the next fetch, and the leader gets a retry after the backoff.
         host.tick();
         let (correlation, to, _) = host.take_only_request();
         assert!(to.id < 0, "{to:?}");

@@ -1,6 +1,6 @@
 //! The leader's replica states: check quorum, the high watermark and `DescribeQuorum`.
 
-use crate::quorum::{LEADER, Quorum, key, key_on_disk, voters};
+use crate::quorum::{LEADER, Quorum, key, key_with_directory, voters};
 use kafka_coordination::kraft::DescribeVersion;
 use kafka_coordination::kraft::voter_changes::{Election, Leader, LeaderError};
 use kafka_coordination::kraft::voters::{KRaftVersion, ReplicaKey};
@@ -24,7 +24,7 @@ fn check_quorum_is_skipped_only_if_the_leader_is_the_only_voter() {
     assert_eq!(quorum.leader.check_quorum_remaining_ms(quorum.now), 0);
 }
 
-/// The same rule as etcd PR 10864, for fetches.
+/// etcd PR 10864 has the same rule: a removed voter does not count for check quorum.
 #[test]
 fn the_fetch_of_a_voter_that_is_removed_does_not_count_later() {
     let mut quorum = Quorum::caught_up([1, 2, 3, 4, 5]);
@@ -66,11 +66,11 @@ fn a_rejected_call_changes_nothing() {
     let mut quorum = Quorum::caught_up([1, 2, 3]);
     let before = quorum.leader.clone();
     let (leader, now) = (&mut quorum.leader, quorum.now);
-    let itself = leader.fetched(key(LEADER), 3, now).unwrap_err();
-    assert_eq!(itself.code(), ErrorCode::UnknownServerError);
-    assert!(leader.heard_from(key_on_disk(LEADER, 4), now).is_err());
-    let negative = leader.fetched(key(2), -1, now).unwrap_err();
-    assert_eq!(negative.code(), ErrorCode::InvalidRequest);
+    let own_id_error = leader.fetched(key(LEADER), 3, now).unwrap_err();
+    assert_eq!(own_id_error.code(), ErrorCode::UnknownServerError);
+    assert!(leader.heard_from(key_with_directory(LEADER, 4), now).is_err());
+    let negative_offset_error = leader.fetched(key(2), -1, now).unwrap_err();
+    assert_eq!(negative_offset_error.code(), ErrorCode::InvalidRequest);
     assert!(leader.appended(1, &voters([1])).is_err());
     assert!(leader.flushed(1_000).is_err());
     leader.acknowledged(77);
@@ -100,7 +100,7 @@ fn describe_quorum_has_the_fields_of_its_version() {
     assert_eq!(v1.voters[0].last_caught_up_timestamp, timestamp.as_millis());
 
     let request = quorum.add_replica(key(3));
-    let _ = quorum.complete_probe(crate::quorum::SUPPORTED);
+    let _ = quorum.complete_api_versions(crate::quorum::SUPPORTS_ALL_VERSIONS);
     assert_eq!(quorum.error_code(request), None);
     let v2 = quorum.leader.describe_quorum(DescribeVersion::V2, now, timestamp);
     assert_eq!(v2.voters[2].directory_id, key(3).directory_id);

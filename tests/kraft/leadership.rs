@@ -1,4 +1,4 @@
-//! How a leader keeps its leadership: `BeginQuorumEpoch` and check quorum.
+//! How a leader keeps its leadership: `BeginQuorumEpoch` and the check-quorum timeout.
 
 use crate::host::{Host, header, key};
 use crate::peers::{fetch_request, peer_response};
@@ -15,12 +15,12 @@ use kafka_coordination::kraft::message::{
 fn acknowledged_leader() -> Host {
     let mut host = Host::unattached();
     host.elect(&[2]);
-    acknowledge(&mut host);
+    acknowledge_begin_quorum_epochs(&mut host);
     host
 }
 
 /// Responds to all sent `BeginQuorumEpoch` requests. Returns the ids of their destinations.
-fn acknowledge(host: &mut Host) -> Vec<i32> {
+fn acknowledge_begin_quorum_epochs(host: &mut Host) -> Vec<i32> {
     let requests = host.take_requests().into_iter().map(|(correlation, to, request)| {
         assert!(matches!(request, Request::BeginQuorumEpoch(_)), "{request:?}");
         (correlation, to.id)
@@ -40,16 +40,16 @@ fn a_voter_that_does_not_fetch_gets_begin_quorum_epoch_every_half_fetch_timeout(
     let mut host = acknowledged_leader();
     assert_eq!(host.replica.next_deadline(), Some(host.now.saturating_add(1_000)));
     host.advance(500);
-    assert!(acknowledge(&mut host).is_empty());
+    assert!(acknowledge_begin_quorum_epochs(&mut host).is_empty());
     host.advance(500);
-    assert_eq!(acknowledge(&mut host), [2, 3]);
+    assert_eq!(acknowledge_begin_quorum_epochs(&mut host), [2, 3]);
     host.advance(500);
     host.serve_fetch(&fetch_request(2, (13, 6), 6));
     host.effects.clear();
     host.advance(500);
-    assert_eq!(acknowledge(&mut host), [3]);
+    assert_eq!(acknowledge_begin_quorum_epochs(&mut host), [3]);
     host.advance(1_000);
-    assert_eq!(acknowledge(&mut host), [2, 3]);
+    assert_eq!(acknowledge_begin_quorum_epochs(&mut host), [2, 3]);
 }
 
 /// Until a voter has responded, Kafka's poll timeout ignores when the next `BeginQuorumEpoch` is
@@ -67,24 +67,24 @@ fn a_leader_has_a_deadline_for_resending_begin_quorum_epoch() {
 fn an_expiring_delayed_fetch_does_not_count_for_check_quorum() {
     let mut host = acknowledged_leader();
     host.serve_fetch(&fetch_request(2, (13, 6), 6));
-    let mut waiting = fetch_request(2, (13, 6), 6);
-    waiting.high_watermark = KnownHighWatermark::At(13);
-    assert_eq!(host.serve_fetch(&waiting), []);
+    let mut delayed_fetch = fetch_request(2, (13, 6), 6);
+    delayed_fetch.high_watermark = KnownHighWatermark::At(13);
+    assert_eq!(host.serve_fetch(&delayed_fetch), []);
     host.advance(500);
     assert!(matches!(host.reply(), Reply::Fetch(_)));
     host.effects.clear();
     host.advance(500);
-    assert_eq!(acknowledge(&mut host), [2, 3]);
+    assert_eq!(acknowledge_begin_quorum_epochs(&mut host), [2, 3]);
 }
 
 /// KAFKA-15489, testLeaderShouldResignLeadershipIfNotGetFetchRequestFromMajorityVoters.
 #[test]
 fn a_leader_that_no_majority_fetches_from_resigns() {
-    let fetches = |by: &[i32]| {
+    let role_after_fetches = |fetchers: &[i32]| {
         let mut host = acknowledged_leader();
         for _ in 0..5 {
             host.advance(500);
-            for id in by {
+            for id in fetchers {
                 host.serve_fetch(&fetch_request(*id, (13, 6), 6));
             }
         }
@@ -93,9 +93,9 @@ fn a_leader_that_no_majority_fetches_from_resigns() {
         host.advance(1);
         host.role_and_epoch().0
     };
-    assert_eq!(fetches(&[]), Resigned);
-    assert_eq!(fetches(&[7, 8]), Resigned, "observers do not count");
-    assert_eq!(fetches(&[3]), Leader);
+    assert_eq!(role_after_fetches(&[]), Resigned);
+    assert_eq!(role_after_fetches(&[7, 8]), Resigned, "observers do not count");
+    assert_eq!(role_after_fetches(&[3]), Leader);
 
     let mut host = acknowledged_leader();
     host.advance(2_999);
@@ -126,14 +126,14 @@ fn a_diverging_fetch_does_not_count_for_check_quorum() {
 /// testLeaderShouldResignLeadershipIfNotGetFetchSnapshotRequestFromMajorityVoters.
 #[test]
 fn a_snapshot_fetch_counts_for_check_quorum() {
-    let run = |by: Option<i32>| {
+    let role_after_snapshot_fetches = |fetcher: Option<i32>| {
         let mut host = acknowledged_leader();
         host.serve_fetch(&fetch_request(2, (13, 6), 6));
         let snapshot = OffsetAndEpoch::new(13, 6);
         assert!(host.replica.snapshot_made(snapshot));
         for _ in 0..6 {
             host.advance(500);
-            let Some(id) = by else { continue };
+            let Some(id) = fetcher else { continue };
             let request = FetchSnapshotRequest {
                 replica: key(id),
                 leader_epoch: 6,
@@ -150,9 +150,9 @@ fn a_snapshot_fetch_counts_for_check_quorum() {
         host.tick();
         host.role_and_epoch().0
     };
-    assert_eq!(run(None), Resigned);
-    assert_eq!(run(Some(7)), Resigned, "an observer does not count");
-    assert_eq!(run(Some(2)), Leader);
+    assert_eq!(role_after_snapshot_fetches(None), Resigned);
+    assert_eq!(role_after_snapshot_fetches(Some(7)), Resigned, "an observer does not count");
+    assert_eq!(role_after_snapshot_fetches(Some(2)), Leader);
 }
 
 /// Kafka terminates on the response of a voter that was removed meanwhile.
@@ -168,9 +168,9 @@ fn a_voter_that_is_removed_may_still_respond() {
     host.execute_effects();
     host.tick();
     assert_eq!(host.replica.latest_voters().voters.ids().collect::<Vec<_>>(), [1, 2]);
-    let (three, to, _) = requests.last().expect("both were notified");
+    let (correlation, to, _) = requests.last().expect("both were notified");
     assert_eq!(to.id, 3);
     let response = peer_response(ErrorCode::None, Some(1), 6, ());
-    host.respond(*three, Response::BeginQuorumEpoch(response));
+    host.respond(*correlation, Response::BeginQuorumEpoch(response));
     assert_eq!((host.role_and_epoch(), host.replica.fatal()), ((Leader, 6), None));
 }

@@ -1,7 +1,7 @@
-//! What an operator sees of a replica: stats, `tracing` events and config errors.
+//! Observability of a replica: stats, `tracing` events and config validation errors.
 
 use crate::events::events;
-use crate::follower::{control, diverging, records, truncate};
+use crate::follower::{control_batch, diverging, fetched_records, truncate};
 use crate::host::{Host, config, key, voter};
 use crate::peers::fetch_request;
 use crate::random::ZeroRandom;
@@ -20,7 +20,7 @@ fn an_election_and_a_resignation_are_logged_and_counted() {
     let mut host = Host::unattached();
     let logged = info_events(|| host.elect(&[2]));
     assert_eq!(logged, ["election started epoch=6", "leader elected epoch=6 leader_id=1"]);
-    // Voter 2 commits the log, and observer 4 fetches it.
+    // Voter 2's fetch advances the high watermark, and observer 4 fetches too.
     host.serve_fetch(&fetch_request(2, (13, 6), 6));
     host.serve_fetch(&fetch_request(4, (13, 6), 6));
     let stats = host.replica.stats();
@@ -38,9 +38,10 @@ fn an_election_and_a_resignation_are_logged_and_counted() {
 #[test]
 fn a_follower_logs_voter_changes_and_truncations_but_not_fetches() {
     let mut host = Host::follower();
-    assert_eq!(info_events(|| host.fetch(2, records(Vec::new(), 5))), [""; 0]);
+    assert_eq!(info_events(|| host.fetch(2, fetched_records(Vec::new(), 5))), [""; 0]);
     let voters = ControlRecord::Voters(VoterSet::new([1, 2].map(voter)));
-    let logged = info_events(|| host.fetch(2, records(vec![control(10, 5, vec![voters])], 5)));
+    let logged =
+        info_events(|| host.fetch(2, fetched_records(vec![control_batch(10, 5, vec![voters])], 5)));
     let [one, two, three] = [1, 2, 3].map(key);
     assert_eq!(logged, [format!("voters changed offset=10 voters=[{one}, {two}]")]);
     assert_eq!(host.replica.stats().voters, 2);

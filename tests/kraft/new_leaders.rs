@@ -1,14 +1,14 @@
 //! Voter changes across a leader change.
 
-use crate::quorum::{Quorum, SUPPORTED, key, log, voter, voters};
+use crate::quorum::{Quorum, SUPPORTS_ALL_VERSIONS, control_log, key, voter, voters};
 use kafka_coordination::ErrorCode;
 
 // An uncommitted voter change of an earlier leader: NuRaft PR 67, raft-rs issue 221.
 #[test]
 fn a_new_leader_inherits_an_uncommitted_change() {
-    let log = log(&[(2, voters([1, 2, 3])), (21, voters([1, 2, 3, 4]))]);
+    let log = control_log(&[(2, voters([1, 2, 3])), (21, voters([1, 2, 3, 4]))]);
     let mut quorum = Quorum::elected(voter(3), log);
-    assert_eq!(quorum.end, 23);
+    assert_eq!(quorum.end_offset, 23);
     for request in [quorum.add_replica(key(5)), quorum.remove_replica(key(4))] {
         assert_eq!(quorum.error_code(request), Some(ErrorCode::RequestTimedOut));
     }
@@ -24,7 +24,7 @@ fn a_new_leader_inherits_an_uncommitted_change() {
 
     quorum.catch_up(key(5));
     let request = quorum.add_replica(key(5));
-    let _ = quorum.complete_probe(SUPPORTED);
+    let _ = quorum.complete_api_versions(SUPPORTS_ALL_VERSIONS);
     assert_eq!(quorum.error_code(request), None);
     assert_eq!(quorum.voter_ids(), [1, 2, 3, 4, 5]);
     assert_eq!(quorum.log.voters_offset(), Some(23));
@@ -32,7 +32,7 @@ fn a_new_leader_inherits_an_uncommitted_change() {
 
 #[test]
 fn an_inherited_change_can_be_reverted() {
-    let log = log(&[(2, voters([1, 2, 3])), (21, voters([1, 2, 3, 4]))]);
+    let log = control_log(&[(2, voters([1, 2, 3])), (21, voters([1, 2, 3, 4]))]);
     let mut quorum = Quorum::elected(voter(3), log);
     for id in [1, 4] {
         quorum.fetch(key(id), 23);

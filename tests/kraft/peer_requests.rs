@@ -3,7 +3,7 @@
 
 use crate::follower::next_fetch;
 use crate::host::{Host, config, empty_fetch_response, header, node, static_storage, storage};
-use crate::peers::{fetch_response, led_by, not_leader, start_with};
+use crate::peers::{fetch_response, led_by, not_leader_response, start_with};
 use crate::random::ZeroRandom;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::ReplicaRole::Follower;
@@ -22,7 +22,7 @@ fn observer(bootstrap: i32, election: ElectionState) -> Host {
     host
 }
 
-fn unattached(bootstrap: i32) -> Host {
+fn unattached_observer(bootstrap: i32) -> Host {
     observer(bootstrap, ElectionState::with_unknown_leader(5, []))
 }
 
@@ -44,13 +44,13 @@ fn assert_idle_for(host: &mut Host, ms: i64) {
     assert_eq!(host.replica.next_deadline(), Some(host.now.saturating_add(ms)));
 }
 
-fn unknown(epoch: i32) -> ElectionState {
+fn without_leader(epoch: i32) -> ElectionState {
     ElectionState::with_unknown_leader(epoch, [])
 }
 
 #[test]
-fn bootstrap_servers_are_tried_in_turn_each_after_its_backoff() {
-    let mut host = unattached(2);
+fn bootstrap_servers_are_tried_round_robin_each_after_its_backoff() {
+    let mut host = unattached_observer(2);
     let (first, to) = only_request(&mut host);
     assert_eq!(to, -2);
     assert_idle_for(&mut host, 30_000);
@@ -66,26 +66,26 @@ fn bootstrap_servers_are_tried_in_turn_each_after_its_backoff() {
 
 #[test]
 fn a_request_times_out_after_30_s_and_its_late_response_is_ignored() {
-    let mut host = unattached(1);
+    let mut host = unattached_observer(1);
     let (first, _) = only_request(&mut host);
     host.now = host.now.saturating_add(29_999);
     assert_idle_for(&mut host, 1);
     host.now = host.now.saturating_add(1);
     let (second, to) = only_request(&mut host);
     assert_eq!(to, -2);
-    host.respond(first, not_leader(Some(3), 6));
+    host.respond(first, not_leader_response(Some(3), 6));
     assert_eq!(host.leader_id(), None);
     assert_idle_for(&mut host, 30_000);
-    host.respond(second, not_leader(Some(3), 6));
+    host.respond(second, not_leader_response(Some(3), 6));
     assert_eq!(host.leader_id(), Some(3));
 }
 
 #[test]
 fn a_duplicate_response_is_ignored() {
-    let mut host = unattached(1);
+    let mut host = unattached_observer(1);
     let (first, _) = only_request(&mut host);
     host.respond(first, connection_failure());
-    host.respond(first, not_leader(Some(3), 6));
+    host.respond(first, not_leader_response(Some(3), 6));
     assert_eq!(host.leader_id(), None);
     assert_idle_for(&mut host, 100);
     host.respond(first, connection_failure());
@@ -118,10 +118,10 @@ fn no_bootstrap_server_is_tried_during_a_fetch_from_the_leader() {
 fn a_successful_response_allows_the_next_request_at_once() {
     let election = ElectionState::with_elected_leader(5, 2, None, []).expect("valid id");
     let mut host = observer(1, election);
-    for known in 1..=9 {
+    for high_watermark in 1..=9 {
         let (correlation, to) = only_request(&mut host);
         assert_eq!(to, 2);
-        host.respond(correlation, fetch_response(2, 5, empty_fetch_response(Some(known))));
+        host.respond(correlation, fetch_response(2, 5, empty_fetch_response(Some(high_watermark))));
         assert_eq!(host.replica.next_deadline(), Some(host.now));
     }
 }
@@ -129,8 +129,12 @@ fn a_successful_response_allows_the_next_request_at_once() {
 /// A response without progress is followed by a backoff. Kafka retries immediately.
 #[test]
 fn a_response_without_progress_backs_off_the_connection() {
-    for response in [not_leader(None, 5), not_leader(None, 4), not_leader(Some(3), 4)] {
-        let mut host = unattached(1);
+    for response in [
+        not_leader_response(None, 5),
+        not_leader_response(None, 4),
+        not_leader_response(Some(3), 4),
+    ] {
+        let mut host = unattached_observer(1);
         let (first, _) = only_request(&mut host);
         host.respond(first, response);
         assert_idle_for(&mut host, 100);
@@ -158,7 +162,7 @@ fn an_observer_alternates_between_its_leader_and_a_bootstrap_server() {
     }
     assert_eq!(requested, [2, -2, 2, -2]);
     // The bootstrap server's late response is ignored.
-    host.respond(correlations[1], not_leader(Some(3), 7));
+    host.respond(correlations[1], not_leader_response(Some(3), 7));
     assert_eq!((host.role_and_epoch(), host.leader_id()), ((Follower, 5), Some(2)));
 }
 
@@ -174,21 +178,21 @@ fn an_observer_that_finds_its_leader_again_fetches_from_it_regardless_of_its_tim
     host.respond(correlation, Response::Failed(ErrorCode::BrokerNotAvailable));
     let (correlation, to, ..) = next_fetch(&mut host);
     assert_eq!(to.id, -2);
-    host.respond(correlation, not_leader(Some(2), 5));
+    host.respond(correlation, not_leader_response(Some(2), 5));
     host.advance(20);
     assert_eq!(host.take_only_request().1, node(2));
 }
 
-/// An observer is not woken by timers that it does not act on. Kafka's observer spins.
+/// An observer has no deadline for timers that it does not act on. Kafka's observer busy-loops.
 #[test]
-fn an_observer_that_waits_for_a_response_does_not_spin() {
+fn an_observer_that_waits_for_a_response_does_not_busy_loop() {
     let unknown = ElectionState::with_unknown_leader(5, []);
     for mut host in [start_with(unknown, &[2, 3]), start_with(led_by(2), &[2, 3])] {
         for _ in 0..20 {
             host.tick();
             let due = host.replica.next_deadline().expect("the request timeout is set");
             assert!(due > host.now);
-            // The election and fetch timeouts of 1000 and 2000 ms are no reason to wake.
+            // The election and fetch timeouts of 1000 and 2000 ms set no deadline.
             assert_eq!(due.millis_since(host.now) % 2_000, 0);
             host.now = due;
         }
@@ -198,13 +202,13 @@ fn an_observer_that_waits_for_a_response_does_not_spin() {
 /// KAFKA-16842, testObserverDiscoversLeaderWithUnknownVoters.
 #[test]
 fn an_observer_without_voters_discovers_the_leader_from_a_bootstrap_server() {
-    let mut host = Host::start(config(), static_storage(&[], &[], unknown(0)));
+    let mut host = Host::start(config(), static_storage(&[], &[], without_leader(0)));
     host.tick();
     let (correlation, to, request) = host.take_only_request();
     assert_eq!(to.id, -2);
     let Request::Fetch(fetch) = request else { panic!("{request:?}") };
     assert_eq!((fetch.leader_epoch, fetch.log_end), (0, OffsetAndEpoch::new(0, 0)));
-    host.respond(correlation, not_leader(Some(3), 4));
+    host.respond(correlation, not_leader_response(Some(3), 4));
     assert_eq!((host.role_and_epoch(), host.leader_id()), ((Follower, 4), Some(3)));
     host.tick();
     let (_, to, _) = host.take_only_request();
@@ -221,7 +225,7 @@ fn a_replica_that_loses_its_leader_does_not_wait_for_its_response() {
     assert_eq!(to.id, -2);
 }
 
-/// A leader whose endpoints lack the listener that replicas use.
+/// The leader has no endpoint for the controller listener, on which replicas connect.
 #[test]
 fn a_replica_that_cannot_reach_its_leader_keeps_fetching_from_others() {
     for voters in [&[2, 3][..], &[1, 2, 3][..]] {

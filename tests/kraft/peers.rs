@@ -1,4 +1,5 @@
-//! Shorthands for the requests and responses of a replica's peers.
+//! Helpers that build the requests and responses of a replica's peers, and pass them to the
+//! replica.
 
 use crate::host::{Host, config, empty_fetch_response, endpoints, header, key, node, storage};
 use crate::random::ZeroRandom;
@@ -36,13 +37,17 @@ pub(crate) fn fetch_response(
     Response::Fetch(peer_response(ErrorCode::None, Some(leader_id), epoch, body))
 }
 
-/// The fetch response of a replica that does not lead.
-pub(crate) fn not_leader(leader_id: Option<i32>, epoch: i32) -> Response {
-    fetch_failed(ErrorCode::NotLeaderOrFollower, leader_id, epoch)
+/// A `NOT_LEADER_OR_FOLLOWER` fetch response.
+pub(crate) fn not_leader_response(leader_id: Option<i32>, epoch: i32) -> Response {
+    fetch_error_response(ErrorCode::NotLeaderOrFollower, leader_id, epoch)
 }
 
 /// A fetch response with a partition-level error.
-pub(crate) fn fetch_failed(error: ErrorCode, leader_id: Option<i32>, epoch: i32) -> Response {
+pub(crate) fn fetch_error_response(
+    error: ErrorCode,
+    leader_id: Option<i32>,
+    epoch: i32,
+) -> Response {
     Response::Fetch(peer_response(error, leader_id, epoch, empty_fetch_response(None)))
 }
 
@@ -200,7 +205,7 @@ impl Host {
         }
     }
 
-    /// A peer fetches from a batch boundary. Returns the immediate responses.
+    /// Handles a fetch whose offset is at a batch boundary. Returns the immediate responses.
     pub(crate) fn serve_fetch(&mut self, request: &FetchRecordsRequest) -> Vec<Reply> {
         self.serve_fetch_in_batch(request, request.log_end.offset)
     }

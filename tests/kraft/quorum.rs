@@ -1,5 +1,5 @@
-//! A test fixture: a leader and its log. It executes the probes, appends and responses that
-//! `VoterChanges` requests.
+//! A test fixture: a leader and its log. It executes the effects of `VoterChanges`: `ApiVersions`
+//! requests to voters, appends and responses.
 
 use kafka_coordination::RequestId;
 use kafka_coordination::kraft::log::{ControlLog, ControlRecord, LogVoters};
@@ -29,11 +29,11 @@ pub(crate) fn listener() -> ListenerName {
 
 /// The key of a replica on its first disk.
 pub(crate) fn key(id: i32) -> ReplicaKey {
-    key_on_disk(id, 1)
+    key_with_directory(id, 1)
 }
 
 /// The key of a replica on its `disk`th disk.
-pub(crate) fn key_on_disk(id: i32, disk: u32) -> ReplicaKey {
+pub(crate) fn key_with_directory(id: i32, disk: u32) -> ReplicaKey {
     ReplicaKey::from_wire(id, (u128::from(disk) << 64) + u128::try_from(id).unwrap())
 }
 
@@ -60,9 +60,9 @@ pub(crate) fn static_voters(ids: impl IntoIterator<Item = i32>) -> VoterSet {
     VoterSet::from_addresses(&listener(), addresses)
 }
 
-/// An `ApiVersions` probe that awaits its response.
+/// An in-flight `ApiVersions` request to a voter that is being added or updated.
 #[derive(Clone, Debug)]
-pub(crate) struct Probe {
+pub(crate) struct ApiVersionsRequest {
     pub(crate) id: ProbeId,
     pub(crate) voter_id: i32,
     pub(crate) endpoint: Endpoint,
@@ -89,22 +89,22 @@ pub(crate) struct Quorum {
     pub(crate) now: Monotonic,
     pub(crate) log: ControlLog,
     /// The log end offset.
-    pub(crate) end: i64,
+    pub(crate) end_offset: i64,
     /// The offset of the next record to be queued.
     next_offset: i64,
     pub(crate) queued: Vec<QueuedBatch>,
-    pub(crate) probes: Vec<Probe>,
+    pub(crate) api_versions_requests: Vec<ApiVersionsRequest>,
     /// Whether queued batches stay queued until [`append`](Self::append) is called.
     pub(crate) defers_appends: bool,
     responses: BTreeMap<u64, ChangeResponse>,
-    requests: u64,
+    last_request_id: u64,
 }
 
 impl Quorum {
     /// A leader at `kraft.version` 1 whose log has these voters, committed, at offset 2. Its epoch
     /// starts at offset 3.
     pub(crate) fn new(ids: impl IntoIterator<Item = i32>) -> Self {
-        Self::elected(voter(LEADER), log(&[(2, voters(ids))]))
+        Self::elected(voter(LEADER), control_log(&[(2, voters(ids))]))
     }
 
     /// A leader at `kraft.version` 0 with static voters. Its epoch starts at offset 0.
@@ -127,20 +127,20 @@ impl Quorum {
             fetch_timeout_ms: FETCH_TIMEOUT_MS,
         };
         let leader = Leader::new(election, now).unwrap();
-        let granting = leader.granting_voters().to_vec();
-        let start = log.epoch_start(leader.local(), granting).unwrap();
+        let granting_voters = leader.granting_voters().to_vec();
+        let start = log.epoch_start(leader.local(), granting_voters).unwrap();
         let config =
             ChangeConfig::new(CLUSTER, listener()).with_request_timeout_ms(REQUEST_TIMEOUT_MS);
         let mut quorum = Self {
             changes: VoterChanges::new(config),
             now,
-            end: log.next_offset(),
+            end_offset: log.next_offset(),
             next_offset: log.next_offset(),
             queued: Vec::new(),
-            probes: Vec::new(),
+            api_versions_requests: Vec::new(),
             defers_appends: false,
             responses: BTreeMap::new(),
-            requests: 0,
+            last_request_id: 0,
             log,
             leader,
         };
@@ -166,7 +166,7 @@ impl Quorum {
     pub(crate) fn catch_up_all(&mut self) {
         let others: Vec<_> = self.leader.voters().keys().filter(|key| key.id != LEADER).collect();
         for other in others {
-            self.fetch(other, self.end);
+            self.fetch(other, self.end_offset);
         }
     }
 
@@ -179,7 +179,7 @@ impl Quorum {
 
     /// A replica fetches from the end of the log.
     pub(crate) fn catch_up(&mut self, replica: ReplicaKey) {
-        self.fetch(replica, self.end);
+        self.fetch(replica, self.end_offset);
     }
 
     pub(crate) fn add(&mut self, add: &AddVoter<'_>) -> RequestId {
@@ -214,14 +214,15 @@ impl Quorum {
         request
     }
 
-    /// Completes the pending probe with this result.
-    pub(crate) fn complete_probe(&mut self, outcome: ProbeOutcome) -> Connection {
-        let probe = self.probes.pop().expect("a probe is pending");
-        self.complete_probe_with_id(probe.id, outcome)
+    /// Completes the latest in-flight `ApiVersions` request with `outcome`.
+    pub(crate) fn complete_api_versions(&mut self, outcome: ProbeOutcome) -> Connection {
+        let in_flight =
+            self.api_versions_requests.pop().expect("an ApiVersions request is in flight");
+        self.complete_api_versions_with_id(in_flight.id, outcome)
     }
 
-    /// Completes the probe `id`, which may belong to a change that has ended.
-    pub(crate) fn complete_probe_with_id(
+    /// Completes the `ApiVersions` request `id`, which may belong to a voter change that has ended.
+    pub(crate) fn complete_api_versions_with_id(
         &mut self,
         id: ProbeId,
         outcome: ProbeOutcome,
@@ -259,7 +260,7 @@ impl Quorum {
         while let Some(effect) = self.changes.poll_effect() {
             match effect {
                 ChangeEffect::Probe { id, voter_id, endpoint } => {
-                    self.probes.push(Probe { id, voter_id, endpoint });
+                    self.api_versions_requests.push(ApiVersionsRequest { id, voter_id, endpoint });
                 }
                 ChangeEffect::Append { id, records } => {
                     self.queue(records);
@@ -292,15 +293,15 @@ impl Quorum {
     /// Appends and flushes one data record.
     pub(crate) fn append_data(&mut self) {
         assert!(self.queued.is_empty());
-        self.log.on_data(self.end, self.end).unwrap();
+        self.log.on_data(self.end_offset, self.end_offset).unwrap();
         self.next_offset += 1;
         self.appended();
     }
 
     fn appended(&mut self) {
-        self.end = self.log.next_offset();
-        let appended = self.leader.appended(self.end, self.log.voters()).unwrap();
-        let flushed = self.leader.flushed(self.end).unwrap();
+        self.end_offset = self.log.next_offset();
+        let appended = self.leader.appended(self.end_offset, self.log.voters()).unwrap();
+        let flushed = self.leader.flushed(self.end_offset).unwrap();
         if appended.or(flushed).is_some() {
             self.on_high_watermark();
         }
@@ -332,30 +333,30 @@ impl Quorum {
     }
 
     fn new_request(&mut self) -> RequestId {
-        self.requests += 1;
-        RequestId(self.requests)
+        self.last_request_id += 1;
+        RequestId(self.last_request_id)
     }
 }
 
 /// The control log with `kraft.version` 1 at offset 0 and these voter sets at their offsets. The
-/// log ends after the last set. Offset -1 is the bootstrap checkpoint.
-pub(crate) fn log(sets: &[(i64, VoterSet)]) -> ControlLog {
+/// log ends after the last voter set. Offset -1 is the bootstrap checkpoint.
+pub(crate) fn control_log(voter_sets: &[(i64, VoterSet)]) -> ControlLog {
     let mut log = ControlLog::new(VoterSet::empty());
-    let level = ControlRecord::KRaftVersion(KRaftVersion::V1);
-    if let [(-1, set)] = sets {
-        log.load_snapshot(0, [level, ControlRecord::Voters(set.clone())]).unwrap();
+    let kraft_version = ControlRecord::KRaftVersion(KRaftVersion::V1);
+    if let [(-1, set)] = voter_sets {
+        log.load_snapshot(0, [kraft_version, ControlRecord::Voters(set.clone())]).unwrap();
         return log;
     }
     log.next_read(None, 0, 0);
-    log.on_control_batch(0, &[level]).unwrap();
-    for (offset, set) in sets {
+    log.on_control_batch(0, &[kraft_version]).unwrap();
+    for (offset, set) in voter_sets {
         log.on_data(log.next_offset(), offset - 1).unwrap();
         log.on_control_batch(*offset, &[ControlRecord::Voters(set.clone())]).unwrap();
     }
     log
 }
 
-/// A request to add a replica at its usual endpoint, acknowledged when it is committed.
+/// An `AddRaftVoter` request for a replica at its default endpoint, acknowledged on commit.
 pub(crate) fn add_voter(replica: ReplicaKey) -> AddVoter<'static> {
     AddVoter {
         cluster_id: Some(CLUSTER),
@@ -365,8 +366,8 @@ pub(crate) fn add_voter(replica: ReplicaKey) -> AddVoter<'static> {
     }
 }
 
-/// The `UpdateRaftVoter` request of a replica at its usual endpoint that supports `kraft.version` 0
-/// and 1.
+/// The `UpdateRaftVoter` request of a replica at its default endpoint that supports `kraft.version`
+/// 0 and 1.
 pub(crate) fn update_voter(replica: ReplicaKey) -> UpdateVoter<'static> {
     UpdateVoter {
         cluster_id: Some(CLUSTER),
@@ -379,5 +380,6 @@ pub(crate) fn update_voter(replica: ReplicaKey) -> UpdateVoter<'static> {
     }
 }
 
-/// The probe outcome for a voter that supports `kraft.version` 0 and 1.
-pub(crate) const SUPPORTED: ProbeOutcome = ProbeOutcome::Supports(Some(SupportedVersions::ALL));
+/// The `ApiVersions` result of a voter that supports `kraft.version` 0 and 1.
+pub(crate) const SUPPORTS_ALL_VERSIONS: ProbeOutcome =
+    ProbeOutcome::Supports(Some(SupportedVersions::ALL));

@@ -99,7 +99,8 @@ fn every_truncated_value_is_rejected() {
 // Kafka allocates an array for the declared length before it checks the remaining bytes.
 #[test]
 fn a_huge_array_length_causes_no_large_allocation() {
-    // Counts of 2147483646: voters, endpoints of the first voter, and voters of a leader change.
+    // Array lengths of 2147483646: of the voters, of the first voter's endpoints, and of the voters
+    // in a `LeaderChangeMessage`.
     let counts = bytes("0000ffffffff07");
     let mut endpoints = bytes("000002");
     endpoints.extend([0; 4 + 16]);
@@ -222,11 +223,12 @@ fn a_well_formed_record_may_be_invalid() {
         min_supported_version: 1,
         max_supported_version,
     };
-    for (voter, is_set) in [(voter("c", 1), true), (voter(" ", 1), false), (voter("c", 0), false)] {
+    for (voter, is_valid) in [(voter("c", 1), true), (voter(" ", 1), false), (voter("c", 0), false)]
+    {
         let mut value = Vec::new();
         encode_voters(0, [voter].into_iter(), &mut value).unwrap();
         let read = ControlMessage::decode(&ControlRecordType::KRaftVoters.key(), &value).unwrap();
-        assert_eq!(read.to_record().is_ok(), is_set);
+        assert_eq!(read.to_record().is_ok(), is_valid);
     }
 }
 
@@ -251,15 +253,15 @@ fn the_last_voter_with_a_duplicate_id_wins() {
 fn a_failed_encode_leaves_the_buffer_unchanged() {
     let mut out = vec![7];
     let now = Timestamp::from_millis(0);
-    let two = [leader_change(), leader_change()];
-    let past_the_end = encode_control_batch(i64::MAX, 1, now, &two, &mut out);
-    assert_eq!(past_the_end, Err(EncodeError::Offsets { base_offset: i64::MAX, count: 2 }));
+    let two_records = [leader_change(), leader_change()];
+    let overflowing = encode_control_batch(i64::MAX, 1, now, &two_records, &mut out);
+    assert_eq!(overflowing, Err(EncodeError::Offsets { base_offset: i64::MAX, count: 2 }));
     assert!(encode_control_batch(0, 1, now, &[], &mut out).is_err());
     assert_eq!(out, [7]);
     // A rejected record leaves the batch unchanged.
     let mut batch = ControlBatch::new(i64::MAX, 1, now, &mut out);
-    batch.push(&two[0]).unwrap();
-    assert!(batch.push(&two[1]).is_err());
+    batch.push(&two_records[0]).unwrap();
+    assert!(batch.push(&two_records[1]).is_err());
     batch.finish().unwrap();
     let read = MetadataBatches::new(&out[1..]).next().unwrap().unwrap();
     assert_eq!((read.base_offset, read.last_offset), (i64::MAX, i64::MAX));

@@ -1,8 +1,8 @@
-//! Voter changes that are rejected up front, and the order of the checks.
+//! Voter change requests that fail validation, and the order of the checks.
 
 use crate::quorum::{
-    CLUSTER, EPOCH, LEADER, Quorum, SUPPORTED, add_voter, key, key_on_disk, listener, update_voter,
-    voters,
+    CLUSTER, EPOCH, LEADER, Quorum, SUPPORTS_ALL_VERSIONS, add_voter, key, key_with_directory,
+    listener, update_voter, voters,
 };
 use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::ChangeError;
@@ -129,7 +129,8 @@ fn an_update_must_have_the_current_leader_epoch() {
 
 #[test]
 fn a_voter_key_needs_a_valid_id_and_a_directory_id() {
-    for voter in [ReplicaKey::without_directory(3), key_on_disk(3, 1), ReplicaKey::from_wire(-1, 7)]
+    for voter in
+        [ReplicaKey::without_directory(3), key_with_directory(3, 1), ReplicaKey::from_wire(-1, 7)]
     {
         let is_valid = voter == key(3);
         let mut quorum = Quorum::caught_up([1, 2, 3]);
@@ -165,7 +166,7 @@ fn an_update_must_have_a_valid_kraft_version_range() {
         let update = UpdateVoter { min_version, max_version, ..update_voter(key(2)) };
         let request = quorum.update(&update);
         assert_eq!(quorum.error_code(request), INVALID_REQUEST);
-        assert!(quorum.probes.is_empty());
+        assert!(quorum.api_versions_requests.is_empty());
     }
 }
 
@@ -194,13 +195,13 @@ fn at_kraft_version_0_voters_are_neither_added_nor_removed() {
 
 #[test]
 fn two_changes_are_never_in_progress() {
-    let mut begin_add = Quorum::caught_up([1, 2, 3]);
-    begin_add.add_replica(key(4));
-    let mut begin_remove = Quorum::caught_up([1, 2, 3]);
-    begin_remove.remove_replica(key(2));
-    let mut begin_update = Quorum::caught_up([1, 2, 3]);
-    begin_update.update(&update_voter(key(2)));
-    for mut quorum in [begin_add, begin_remove, begin_update] {
+    let mut with_pending_add = Quorum::caught_up([1, 2, 3]);
+    with_pending_add.add_replica(key(4));
+    let mut with_pending_remove = Quorum::caught_up([1, 2, 3]);
+    with_pending_remove.remove_replica(key(2));
+    let mut with_pending_update = Quorum::caught_up([1, 2, 3]);
+    with_pending_update.update(&update_voter(key(2)));
+    for mut quorum in [with_pending_add, with_pending_remove, with_pending_update] {
         for request in [
             quorum.add_replica(key(5)),
             quorum.remove_replica(key(2)),
@@ -216,12 +217,12 @@ fn two_changes_are_never_in_progress() {
 #[test]
 fn a_voter_is_not_added_twice() {
     let mut quorum = Quorum::caught_up([1, 2]);
-    for voter in [key(2), key_on_disk(2, 9)] {
+    for voter in [key(2), key_with_directory(2, 9)] {
         quorum.catch_up(voter);
         let request = quorum.add_replica(voter);
         assert_eq!(quorum.error_code(request), Some(ErrorCode::DuplicateVoter));
     }
-    assert!(quorum.probes.is_empty());
+    assert!(quorum.api_versions_requests.is_empty());
 }
 
 /// The error cases of KAFKA-16537.
@@ -229,7 +230,7 @@ fn a_voter_is_not_added_twice() {
 fn removing_a_non_voter_or_the_last_voter_is_rejected() {
     let not_found = Some(ErrorCode::VoterNotFound);
     let mut quorum = Quorum::caught_up([1, 2]);
-    for voter in [key_on_disk(2, 9), key(3)] {
+    for voter in [key_with_directory(2, 9), key(3)] {
         let request = quorum.remove_replica(voter);
         assert_eq!(quorum.error_code(request), not_found);
     }
@@ -244,7 +245,7 @@ fn voter_change_checks_run_in_a_fixed_order() {
     let set = voters([1]);
     let log = LogVoters { voters: &set, offset: None, kraft_version: KRaftVersion::V0 };
     let mut situation = Situation { pending: PendingChange::Yes, high_watermark: None, log };
-    let codes = |situation: &Situation<'_>| {
+    let add_voter_error = |situation: &Situation<'_>| {
         let add = check_add(situation, key(1)).unwrap_err();
         assert_eq!(decide_remove(situation, &key(2)).unwrap_err().code(), {
             let code = add.code();
@@ -252,24 +253,29 @@ fn voter_change_checks_run_in_a_fixed_order() {
         });
         add
     };
-    assert_eq!(codes(&situation), ChangeError::ChangePending);
+    assert_eq!(add_voter_error(&situation), ChangeError::ChangePending);
     situation.pending = PendingChange::No;
-    assert_eq!(codes(&situation), ChangeError::HighWatermarkUnknown);
+    assert_eq!(add_voter_error(&situation), ChangeError::HighWatermarkUnknown);
     situation.high_watermark = Some(10);
-    assert_eq!(codes(&situation), ChangeError::UnsupportedVersion { level: KRaftVersion::V0 });
+    assert_eq!(
+        add_voter_error(&situation),
+        ChangeError::UnsupportedVersion { level: KRaftVersion::V0 }
+    );
     situation.log.kraft_version = KRaftVersion::V1;
-    assert_eq!(codes(&situation), ChangeError::VotersNotInLog);
+    assert_eq!(add_voter_error(&situation), ChangeError::VotersNotInLog);
     situation.log.offset = Some(10);
     let uncommitted = ChangeError::UncommittedVoters { offset: 10, high_watermark: 10 };
-    assert_eq!(codes(&situation), uncommitted);
+    assert_eq!(add_voter_error(&situation), uncommitted);
     situation.log.offset = Some(9);
-    assert_eq!(codes(&situation).code(), ErrorCode::DuplicateVoter);
+    assert_eq!(add_voter_error(&situation).code(), ErrorCode::DuplicateVoter);
 
-    // An update checks neither `kraft.version` nor the voter set before the voter is probed.
+    // `UpdateRaftVoter` checks neither `kraft.version` nor the voter set before the leader sends
+    // `ApiVersions` to the voter.
     situation.log = log;
-    let none = Endpoints::empty();
-    let code =
-        |situation: &Situation<'_>| check_update(situation, &none, &listener()).unwrap_err().code();
+    let no_endpoints = Endpoints::empty();
+    let code = |situation: &Situation<'_>| {
+        check_update(situation, &no_endpoints, &listener()).unwrap_err().code()
+    };
     assert_eq!(code(&situation), ErrorCode::InvalidRequest);
     situation.high_watermark = None;
     assert_eq!(code(&situation), ErrorCode::RequestTimedOut);
@@ -281,7 +287,7 @@ fn a_rejected_request_does_not_affect_the_change_in_progress() {
     quorum.catch_up(key(3));
     let add = quorum.add_replica(key(3));
     quorum.remove_replica(key(2));
-    let _ = quorum.complete_probe(SUPPORTED);
+    let _ = quorum.complete_api_versions(SUPPORTS_ALL_VERSIONS);
     quorum.catch_up(key(2));
     assert_eq!(quorum.error_code(add), Some(ErrorCode::None));
     assert_eq!(quorum.voter_ids(), [1, 2, 3]);
@@ -294,14 +300,14 @@ fn an_endpoint_that_does_not_fit_into_a_voters_record_is_rejected() {
     let long_host = "h".repeat(32_768);
     let endpoint =
         |name: &str, host| Endpoint::new(ListenerName::normalised(name).unwrap(), host, 1);
-    let many =
+    let many_endpoints =
         |count| (0..count).map(|it| endpoint(&format!("L{it}"), &long_host[..1_000])).collect();
     for (added, is_rejected) in [
         (vec![endpoint(&longest, "h")], false),
         (vec![endpoint(&too_long, "h")], true),
         (vec![endpoint("OTHER", &long_host)], true),
-        (many(120), false),
-        (many(140), true),
+        (many_endpoints(120), false),
+        (many_endpoints(140), true),
     ] {
         let with_endpoint = |known: Endpoints| Endpoints::new(known.iter().chain(&added).cloned());
         let (add, update) = (add_voter(key(4)), update_voter(key(2)));

@@ -25,8 +25,9 @@ fn a_leader_that_resigns_responds_and_the_voter_stays_removed() {
     assert_eq!(quorum.voter_ids(), [1, 2]);
 }
 
-/// The log's voter set does not include a `VotersRecord` that is queued after unscheduled data.
-/// Kafka then accepts another change, and writes consecutive voter sets that differ by two voters.
+/// The log's voter set does not include a `VotersRecord` that is queued after data records that
+/// await `schedule_append`. Kafka then accepts another voter change, and writes consecutive voter
+/// sets that differ by two voters.
 #[test]
 fn a_queued_record_blocks_the_next_change_after_its_timeout() {
     let mut quorum = Quorum::caught_up([1, 2, 3, 4]);

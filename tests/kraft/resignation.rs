@@ -13,7 +13,7 @@ use kafka_coordination::kraft::message::{
 use kafka_coordination::kraft::{ElectionState, ReplicaEffect, Reply, ResignError};
 
 /// The leader of three voters, after it has resigned in epoch 6.
-fn resigned() -> Host {
+fn resigned_leader() -> Host {
     let mut host = Host::unattached();
     host.elect(&[2]);
     host.replica.resign(6, host.now).expect("is the leader");
@@ -32,7 +32,7 @@ fn shutdown_result(host: &Host) -> Option<bool> {
 
 /// The destination and preferred successors of each sent `EndQuorumEpoch`.
 fn sent_end_quorum_epochs(host: &Host) -> Vec<(i32, Vec<i32>)> {
-    let ends = host.requests().into_iter().filter_map(|(to, request)| match request {
+    let requests = host.requests().into_iter().filter_map(|(to, request)| match request {
         Request::EndQuorumEpoch(end) => {
             // Kafka omits the endpoints, so a replica that does not know them cannot follow.
             assert_eq!(end.leader_endpoints, endpoints(1));
@@ -40,7 +40,7 @@ fn sent_end_quorum_epochs(host: &Host) -> Vec<(i32, Vec<i32>)> {
         }
         _ => None,
     });
-    ends.collect()
+    requests.collect()
 }
 
 /// KAFKA-10677, testResignWillCompleteFetchPurgatory.
@@ -48,11 +48,11 @@ fn sent_end_quorum_epochs(host: &Host) -> Vec<(i32, Vec<i32>)> {
 fn resigning_fails_a_delayed_fetch_with_the_resigned_leaders_id() {
     let mut host = Host::leader();
     host.serve_fetch(&fetch_request(2, (13, 6), 6));
-    let waiting = FetchRecordsRequest {
+    let delayed_fetch = FetchRecordsRequest {
         high_watermark: KnownHighWatermark::At(13),
         ..fetch_request(2, (13, 6), 6)
     };
-    assert_eq!(host.serve_fetch(&waiting), []);
+    assert_eq!(host.serve_fetch(&delayed_fetch), []);
     host.replica.resign(6, host.now).expect("is the leader");
     host.tick();
     assert_eq!(host.role_and_epoch(), (Resigned, 6));
@@ -103,13 +103,13 @@ fn only_the_leader_of_an_epoch_resigns_from_it() {
 
     let mut without_id = config();
     without_id.quorum.local_id = None;
-    let led = ElectionState::with_elected_leader(5, 2, None, []).expect("valid id");
-    let without_id = Host::start(without_id, storage(&[2, 3], &[(9, 4)], led));
+    let election = ElectionState::with_elected_leader(5, 2, None, []).expect("valid id");
+    let without_id = Host::start(without_id, storage(&[2, 3], &[(9, 4)], election));
     for mut host in [Host::follower(), Host::unattached(), without_id] {
         let not_leader = Err(ResignError::NotLeader { epoch: 5 });
         assert_eq!(host.replica.resign(5, host.now), not_leader);
     }
-    let mut host = resigned();
+    let mut host = resigned_leader();
     assert_eq!(host.replica.resign(6, host.now), Ok(()), "already resigned");
 }
 
@@ -136,7 +136,7 @@ fn a_leader_that_shuts_down_waits_for_a_new_leader() {
 
     let mut host = shutting_down();
     host.advance(4_999);
-    // It stays in its epoch, and sends `EndQuorumEpoch`.
+    // The resigned leader stays in its epoch, and sends `EndQuorumEpoch`.
     assert_eq!((host.role_and_epoch(), shutdown_result(&host)), ((Resigned, 6), None));
     host.advance(1);
     assert_eq!(shutdown_result(&host), Some(false));
@@ -227,7 +227,7 @@ fn a_leader_that_shuts_down_serves_no_fetch() {
 }
 
 #[test]
-fn the_only_voter_fails_waiting_requests_when_it_shuts_down() {
+fn the_only_voter_fails_pending_requests_when_it_shuts_down() {
     let mut host = Host::single_voter_leader();
     let end = host.replica.log().end();
     let request = FetchRecordsRequest {
@@ -248,8 +248,8 @@ fn the_only_voter_fails_waiting_requests_when_it_shuts_down() {
     assert!(matches!(host.take_only_request().2, Request::ApiVersions));
     host.replica.shut_down(5_000, host.now);
     host.tick();
-    let done = ReplicaEffect::ShutdownCompleted { is_graceful: true };
-    assert_eq!(host.effects.last(), Some(&done));
+    let shutdown_completed = ReplicaEffect::ShutdownCompleted { is_graceful: true };
+    assert_eq!(host.effects.last(), Some(&shutdown_completed));
     let replies = host.replies();
     assert!(
         matches!(&replies[..], [Reply::Fetch(_), Reply::VoterChange { result: Err(_), .. }]),

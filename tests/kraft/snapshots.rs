@@ -1,4 +1,4 @@
-//! Snapshots: created, served, and fetched chunk by chunk.
+//! Creating snapshots, serving `FetchSnapshot`, and fetching a snapshot chunk by chunk.
 
 use crate::host::{Host, config, empty_fetch_response, header, key, node, storage, voter};
 use crate::peers::{fetch_request, fetch_response, led_by, peer_response, start_with};
@@ -30,7 +30,7 @@ fn request(snapshot: OffsetAndEpoch, position: i64, max_bytes: i32) -> FetchSnap
     FetchSnapshotRequest { replica: key(2), leader_epoch: 6, snapshot, position, max_bytes }
 }
 
-fn serve(
+fn serve_fetch_snapshot(
     host: &mut Host,
     request: &FetchSnapshotRequest,
 ) -> PartitionAnswer<FetchedSnapshot<Option<ReadSnapshot>>> {
@@ -44,8 +44,9 @@ fn serve(
     }
 }
 
-/// A follower that was redirected to the snapshot and has requested its first chunk.
-fn downloading() -> (Host, Correlation) {
+/// A follower that has received a snapshot id in a fetch response, and has requested the snapshot's
+/// first chunk.
+fn follower_fetching_snapshot() -> (Host, Correlation) {
     let mut host = Host::follower();
     host.now = host.now.saturating_add(1_000);
     host.fetch(2, FetchedRecords { snapshot: Some(SNAPSHOT), ..empty_fetch_response(None) });
@@ -80,17 +81,18 @@ fn remaining_fetch_ms(host: &Host) -> i64 {
     }
 }
 
-fn from_leader(body: FetchedSnapshot<Bytes>) -> Response {
+fn response_from_leader(body: FetchedSnapshot<Bytes>) -> Response {
     Response::FetchSnapshot(peer_response(ErrorCode::None, Some(2), 5, body))
 }
 
 fn chunk_at(position: i64, length: usize, size: i64) -> Response {
     let bytes = Bytes::from(vec![7; length]);
-    from_leader(FetchedSnapshot { snapshot: SNAPSHOT, size, position, bytes })
+    response_from_leader(FetchedSnapshot { snapshot: SNAPSHOT, size, position, bytes })
 }
 
 /// testFetchSnapshotRequestMissingSnapshot, testFetchSnapshotRequestBootstrapSnapshot,
-/// testFetchSnapshotRequestWithInvalidPosition, testFetchSnapshotRequestWithOlderEpoch and newer.
+/// testFetchSnapshotRequestWithInvalidPosition, testFetchSnapshotRequestWithOlderEpoch and its
+/// variant for a newer epoch.
 #[test]
 fn an_invalid_fetch_snapshot_request_is_rejected() {
     let (_, snapshot) = leader();
@@ -106,7 +108,7 @@ fn an_invalid_fetch_snapshot_request_is_rejected() {
         (FetchSnapshotRequest { leader_epoch: 7, ..at(0) }, ErrorCode::UnknownLeaderEpoch),
     ] {
         let (mut host, _) = leader();
-        let response = serve(&mut host, &request);
+        let response = serve_fetch_snapshot(&mut host, &request);
         assert_eq!(response.error, error, "{request:?}");
         assert_eq!((response.leader_id, response.epoch), (Some(1), 6));
         assert_eq!(response.body.bytes, None);
@@ -114,18 +116,18 @@ fn an_invalid_fetch_snapshot_request_is_rejected() {
     // testFetchSnapshotRequestAsFollower.
     let mut host = start_with(led_by(2), &[1, 2, 3]);
     let request = FetchSnapshotRequest { leader_epoch: 5, ..at(0) };
-    let response = serve(&mut host, &request);
+    let response = serve_fetch_snapshot(&mut host, &request);
     assert_eq!((response.error, response.leader_id), (ErrorCode::NotLeaderOrFollower, Some(2)));
 }
 
 /// testFetchSnapshotRequestAsLeader, testPartialFetchSnapshotRequestAsLeader.
 #[test]
-fn chunks_of_any_size_make_up_the_snapshot() {
+fn a_snapshot_is_served_in_chunks_of_any_size() {
     for max_bytes in [1, 7, 50, 99, 100, 101, i32::MAX] {
         let (mut host, snapshot) = leader();
         let mut position = 0;
         while position < 100 {
-            let response = serve(&mut host, &request(snapshot, position, max_bytes));
+            let response = serve_fetch_snapshot(&mut host, &request(snapshot, position, max_bytes));
             assert_eq!((response.error, response.body.size), (ErrorCode::None, 100));
             let read = response.body.bytes.expect("has a chunk");
             assert_eq!((read.position, response.body.position), (position, position));
@@ -169,7 +171,7 @@ fn a_snapshot_id_must_be_a_committed_offset_with_its_epoch() {
 /// fetch timeout.
 #[test]
 fn a_snapshot_response_resets_the_fetch_timeout() {
-    let (mut host, correlation) = downloading();
+    let (mut host, correlation) = follower_fetching_snapshot();
     assert_eq!(remaining_fetch_ms(&host), 2_000);
     host.now = host.now.saturating_add(1_500);
     host.respond(correlation, chunk_response(ErrorCode::None, Some(2), 5, SNAPSHOT));
@@ -189,7 +191,7 @@ fn a_snapshot_that_is_not_found_is_dropped_and_the_leader_is_kept() {
         (ErrorCode::None, OffsetAndEpoch::new(-1, 5)),
         (ErrorCode::None, OffsetAndEpoch::new(50, -1)),
     ] {
-        let (mut host, correlation) = downloading();
+        let (mut host, correlation) = follower_fetching_snapshot();
         host.now = host.now.saturating_add(1_500);
         host.respond(correlation, chunk_response(error, Some(2), 5, snapshot));
         assert!(host.effects.contains(&ReplicaEffect::DropSnapshot));
@@ -203,10 +205,10 @@ fn a_snapshot_that_is_not_found_is_dropped_and_the_leader_is_kept() {
 #[test]
 fn a_snapshot_of_a_former_leader_is_dropped() {
     for error in [ErrorCode::NotLeaderOrFollower, ErrorCode::FencedLeaderEpoch] {
-        for (leader_id, kind) in [(None, Unattached), (Some(3), Follower)] {
-            let (mut host, correlation) = downloading();
+        for (leader_id, role) in [(None, Unattached), (Some(3), Follower)] {
+            let (mut host, correlation) = follower_fetching_snapshot();
             host.respond(correlation, chunk_response(error, leader_id, 6, SNAPSHOT));
-            assert_eq!((host.role_and_epoch(), host.leader_id()), ((kind, 6), leader_id));
+            assert_eq!((host.role_and_epoch(), host.leader_id()), ((role, 6), leader_id));
             assert!(host.effects.contains(&ReplicaEffect::DropSnapshot));
             let (_, _, request) = next_request(&mut host);
             assert!(matches!(request, Request::Fetch(_)), "{request:?}");
@@ -219,7 +221,7 @@ fn a_snapshot_of_a_former_leader_is_dropped() {
 fn a_chunk_is_requested_again_if_the_leader_does_not_know_the_epoch_yet() {
     for error in [ErrorCode::UnknownLeaderEpoch, ErrorCode::PositionOutOfRange] {
         let epoch = if error == ErrorCode::UnknownLeaderEpoch { 4 } else { 5 };
-        let (mut host, correlation) = downloading();
+        let (mut host, correlation) = follower_fetching_snapshot();
         host.now = host.now.saturating_add(500);
         host.respond(correlation, chunk_response(error, Some(2), epoch, SNAPSHOT));
         assert_eq!(remaining_fetch_ms(&host), 1_500);
@@ -232,7 +234,7 @@ fn a_chunk_is_requested_again_if_the_leader_does_not_know_the_epoch_yet() {
 /// testFetchSnapshotResponseToNotFollower.
 #[test]
 fn a_chunk_that_arrives_after_the_fetch_timeout_is_ignored() {
-    let (mut host, correlation) = downloading();
+    let (mut host, correlation) = follower_fetching_snapshot();
     host.advance(2_000);
     assert_eq!(host.role_and_epoch(), (Prospective, 5));
     host.effects.clear();
@@ -284,7 +286,7 @@ fn fetch_snapshot_uses_the_configured_max_bytes() {
 
 #[test]
 fn a_snapshot_replaces_the_log() {
-    let (mut host, correlation) = downloading();
+    let (mut host, correlation) = follower_fetching_snapshot();
     host.respond(correlation, chunk_at(0, 60, 100));
     host.effects.clear();
     host.tick();
@@ -296,8 +298,9 @@ fn a_snapshot_replaces_the_log() {
     host.tick();
     assert_eq!(host.take_requests(), [], "nothing is fetched before the snapshot is installed");
 
-    let four = VoterSet::new([1, 2, 3, 4].map(voter));
-    let records = vec![ControlRecord::KRaftVersion(KRaftVersion::V1), ControlRecord::Voters(four)];
+    let four_voters = VoterSet::new([1, 2, 3, 4].map(voter));
+    let records =
+        vec![ControlRecord::KRaftVersion(KRaftVersion::V1), ControlRecord::Voters(four_voters)];
     host.replica.snapshot_installed(SNAPSHOT, records, &mut ZeroRandom, host.now);
     host.execute_effects();
     assert!(host.effects.contains(&ReplicaEffect::LoadSnapshot(SNAPSHOT)), "{:?}", host.effects);
@@ -309,7 +312,7 @@ fn a_snapshot_replaces_the_log() {
     assert!(matches!(request, Request::Fetch(fetch) if fetch.log_end == SNAPSHOT));
 }
 
-/// Kafka terminates on each of these.
+/// Kafka terminates on each of these responses.
 #[test]
 fn chunks_that_were_not_requested_are_ignored() {
     let other = OffsetAndEpoch::new(51, 5);
@@ -318,7 +321,7 @@ fn chunks_that_were_not_requested_are_ignored() {
         chunk_at(0, 101, 100),
         chunk_at(0, 0, 100),
         chunk_at(-1, 10, 100),
-        from_leader(FetchedSnapshot {
+        response_from_leader(FetchedSnapshot {
             snapshot: other,
             size: 100,
             position: 0,
@@ -326,7 +329,7 @@ fn chunks_that_were_not_requested_are_ignored() {
         }),
     ];
     for response in unrequested {
-        let (mut host, correlation) = downloading();
+        let (mut host, correlation) = follower_fetching_snapshot();
         host.respond(correlation, response);
         assert_eq!(host.effects, []);
         assert_eq!(host.replica.fatal(), None);
@@ -380,7 +383,7 @@ fn a_longer_snapshot_of_an_earlier_epoch_replaces_uncommitted_records() {
     let bytes = Bytes::from_static(b"all");
     host.respond(
         correlation,
-        from_leader(FetchedSnapshot { snapshot, size: 3, position: 0, bytes }),
+        response_from_leader(FetchedSnapshot { snapshot, size: 3, position: 0, bytes }),
     );
     assert!(host.effects.contains(&ReplicaEffect::InstallSnapshot(snapshot)), "{:?}", host.effects);
     host.replica.snapshot_installed(snapshot, Vec::new(), &mut ZeroRandom, host.now);
@@ -391,8 +394,8 @@ fn a_longer_snapshot_of_an_earlier_epoch_replaces_uncommitted_records() {
 /// While the leader does not respond, the follower fetches records beyond the snapshot from a
 /// bootstrap server. It may have acknowledged these records, so it keeps them.
 #[test]
-fn a_snapshot_that_the_log_has_overtaken_is_dropped() {
-    let (mut host, correlation) = downloading();
+fn a_snapshot_download_is_dropped_once_the_log_passes_its_end_offset() {
+    let (mut host, correlation) = follower_fetching_snapshot();
     host.respond(correlation, Response::Failed(ErrorCode::BrokerNotAvailable));
     host.tick();
     let (correlation, to, _) = host.take_only_request();

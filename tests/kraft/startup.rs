@@ -11,7 +11,7 @@ use kafka_coordination::kraft::{
     ElectionState, Replica, ReplicaAppendError, StartReplicaError, Storage,
 };
 
-fn unknown(epoch: i32) -> ElectionState {
+fn without_leader(epoch: i32) -> ElectionState {
     ElectionState::with_unknown_leader(epoch, [])
 }
 
@@ -22,9 +22,10 @@ fn led_by(leader_id: i32, epoch: i32) -> ElectionState {
 /// testInitializeSingleMemberQuorum.
 #[test]
 fn the_only_voter_leads_epoch_1_before_anything_is_written() {
-    for (mut disk, written) in
-        [(storage(&[1], &[], unknown(0)), 3), (static_storage(&[1], &[], unknown(0)), 1)]
-    {
+    for (mut disk, written) in [
+        (storage(&[1], &[], without_leader(0)), 3),
+        (static_storage(&[1], &[], without_leader(0)), 1),
+    ] {
         disk.election = None;
         let mut host = Host::start(config(), disk);
         assert_eq!(host.role_and_epoch(), (Leader, 1));
@@ -37,16 +38,16 @@ fn the_only_voter_leads_epoch_1_before_anything_is_written() {
 
 /// testInitializeAsResignedLeaderFromStateStore.
 #[test]
-fn a_leader_that_restarts_ends_its_epoch_and_starts_an_election() {
+fn a_restarted_leader_sends_end_quorum_epoch_and_starts_an_election() {
     let mut host = Host::start(config(), storage(&[1, 2, 3], &[(9, 5)], led_by(1, 5)));
     assert_eq!(host.role_and_epoch(), (Resigned, 5));
     let result = host.replica.prepare_append(5, vec![bytes::Bytes::new()], host.now);
     assert_eq!(result, Err(ReplicaAppendError::NotLeader { epoch: 5 }));
     host.tick();
-    let ended = host.requests();
-    let to: Vec<_> = ended.iter().map(|(to, _)| *to).collect();
+    let end_epoch_requests = host.requests();
+    let to: Vec<_> = end_epoch_requests.iter().map(|(to, _)| *to).collect();
     assert_eq!(to, [2, 3]);
-    for (_, request) in ended {
+    for (_, request) in end_epoch_requests {
         assert!(
             matches!(request, Request::EndQuorumEpoch(end) if (end.leader_id, end.epoch) == (1, 5)),
             "{request:?}"
@@ -65,8 +66,8 @@ fn a_leader_that_restarts_ends_its_epoch_and_starts_an_election() {
 
 /// KAFKA-17067, testUnattachedAsObserverDoesNotBecomeCandidateAfterElectionTimeout.
 #[test]
-fn an_observer_never_asks_for_votes() {
-    let mut host = Host::start(config(), storage(&[2, 3], &[(9, 4)], unknown(5)));
+fn an_observer_never_sends_vote_requests() {
+    let mut host = Host::start(config(), storage(&[2, 3], &[(9, 4)], without_leader(5)));
     for _ in 0..10 {
         host.advance(1_000);
         assert_eq!(host.role_and_epoch(), (Unattached, 5));
@@ -98,11 +99,11 @@ fn a_replica_without_bootstrap_servers_or_voters_does_not_start() {
     let mut config = config();
     config.bootstrap.clear();
     let now = Monotonic::from_millis(0);
-    let disk = static_storage(&[], &[], unknown(0));
+    let disk = static_storage(&[], &[], without_leader(0));
     let started = Replica::start(config.clone(), disk, &mut ZeroRandom, now);
     assert_eq!(started.err(), Some(StartReplicaError::NobodyToAsk));
     // Static voters serve as bootstrap servers, under their own ids.
-    let disk = static_storage(&[2, 3], &[], unknown(0));
+    let disk = static_storage(&[2, 3], &[], without_leader(0));
     let mut host = Host::start(config, disk);
     host.tick();
     assert_eq!(host.take_only_request().1, node(2));
@@ -127,8 +128,8 @@ fn a_replica_that_voted_for_itself_and_was_removed_follows_the_leader() {
 fn a_leader_that_crashed_after_writing_its_removal_is_no_voter() {
     let election = ElectionState::with_elected_leader(5, 1, None, []).expect("valid id");
     let mut disk = storage(&[1, 2], &[(49, 5)], election);
-    let only = ControlRecord::Voters(VoterSet::new([voter(2)]));
-    disk.control.on_control_batch(50, &[only]).expect("contiguous");
+    let only_voter_2 = ControlRecord::Voters(VoterSet::new([voter(2)]));
+    disk.control.on_control_batch(50, &[only_voter_2]).expect("contiguous");
     disk.log.append(50, 5);
     let mut host = Host::start(config(), disk);
     host.advance(1_000);
@@ -152,7 +153,7 @@ fn an_empty_log_need_not_be_read_before_the_start() {
     assert_eq!(host.replica.control_log().next_offset(), 0);
 
     // A log with records must be read first.
-    let mut disk = static_storage(&[1, 2, 3], &[(9, 4)], unknown(5));
+    let mut disk = static_storage(&[1, 2, 3], &[(9, 4)], without_leader(5));
     disk.control = ControlLog::new(VoterSet::empty());
     let started = Replica::start(config(), disk, &mut ZeroRandom, Monotonic::from_millis(0));
     assert!(started.is_err());

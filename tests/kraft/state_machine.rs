@@ -1,5 +1,5 @@
 //! Delivery of committed records to the state machine (Kafka's `RaftClient.Listener`), and
-//! `Replica::waits_for`.
+//! `Replica::waits_for`, which lists the effects that the host has not completed yet.
 
 use crate::host::{Host, config, empty_fetch_response, static_storage, storage};
 use crate::peers::{fetch_request, led_by, start_with, vote_response};
@@ -18,7 +18,8 @@ fn loaded_snapshots(host: &Host) -> Vec<OffsetAndEpoch> {
     loaded_snapshots.collect()
 }
 
-/// A follower of 2 whose state machine applies records only when `acknowledge_delivery` is called.
+/// A follower of leader 2. Its state machine applies records only when `acknowledge_delivery` is
+/// called.
 fn slow_follower() -> Host {
     let mut host = Host::follower();
     host.is_slow = true;
@@ -30,8 +31,8 @@ fn waits_for(replica: &Replica) -> Vec<ReplicaEffect> {
     replica.waits_for().collect()
 }
 
-/// KAFKA-15345, testHandleLeaderChangeFiresAfterListenerReachesEpochStartOffset and the same on an
-/// empty log.
+/// KAFKA-15345, testHandleLeaderChangeFiresAfterListenerReachesEpochStartOffset and its variant for
+/// an empty log.
 #[test]
 fn a_leader_is_notified_of_its_leadership_once_it_has_applied_earlier_records() {
     let unknown = || ElectionState::with_unknown_leader(5, []);
@@ -48,9 +49,9 @@ fn a_leader_is_notified_of_its_leadership_once_it_has_applied_earlier_records() 
         host.serve_fetch(&fetch_request(2, (end, 6), 6));
         assert_eq!(host.replica.log().high_watermark(), end);
         host.tick();
-        let loads = loaded_snapshots(&host);
-        if !loads.is_empty() {
-            assert_eq!(loads, [OffsetAndEpoch::BOOTSTRAP]);
+        let loaded = loaded_snapshots(&host);
+        if !loaded.is_empty() {
+            assert_eq!(loaded, [OffsetAndEpoch::BOOTSTRAP]);
             host.acknowledge_delivery(0);
         }
         assert_eq!(host.delivered(), [(0, end)]);
@@ -109,8 +110,8 @@ fn a_state_machine_gets_one_delivery_at_a_time() {
     let mut host = slow_follower();
     host.fetch(2, empty_fetch_response(Some(4)));
     assert_eq!(host.delivered(), [(0, 4)]);
-    for known in 5..=9 {
-        host.fetch(2, empty_fetch_response(Some(known)));
+    for high_watermark in 5..=9 {
+        host.fetch(2, empty_fetch_response(Some(high_watermark)));
         assert_eq!(host.delivered(), []);
     }
     host.effects.clear();
@@ -142,8 +143,8 @@ fn committed_records_are_delivered_without_a_leader_too() {
     host.advance(2_000);
     host.effects.clear();
     host.tick();
-    let two = host.take_requests()[0].0;
-    host.respond(two, vote_response(true, 5));
+    let correlation = host.take_requests()[0].0;
+    host.respond(correlation, vote_response(true, 5));
     assert_eq!(host.role_and_epoch(), (Candidate, 6));
     host.effects.clear();
     host.acknowledge_delivery(4);

@@ -1,8 +1,9 @@
-//! `UpdateRaftVoter`: a voter reports new endpoints or supported versions.
+//! `UpdateRaftVoter`: a voter reports new endpoints or supported versions. The leader first sends
+//! `ApiVersions` to the voter's new endpoint.
 
 use crate::quorum::{
-    LEADER, Quorum, REQUEST_TIMEOUT_MS, SUPPORTED, add_voter, key, key_on_disk, listener,
-    update_voter, voter,
+    LEADER, Quorum, REQUEST_TIMEOUT_MS, SUPPORTS_ALL_VERSIONS, add_voter, key, key_with_directory,
+    listener, update_voter, voter,
 };
 use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::ChangeError;
@@ -18,15 +19,18 @@ fn new_endpoints() -> Endpoints {
 }
 
 #[test]
-fn an_updated_voter_is_probed_at_its_new_endpoint_and_acknowledged_before_the_commit() {
+fn an_update_sends_api_versions_to_the_new_endpoint_and_responds_before_the_commit() {
     let mut quorum = Quorum::caught_up([1, 2, 3]);
     let update = UpdateVoter { endpoints: new_endpoints(), ..update_voter(key(2)) };
     let request = quorum.update(&update);
-    assert_eq!(quorum.probes[0].voter_id, 2);
-    assert_eq!(quorum.probes[0].endpoint, *new_endpoints().get(&listener()).unwrap());
+    assert_eq!(quorum.api_versions_requests[0].voter_id, 2);
+    assert_eq!(
+        quorum.api_versions_requests[0].endpoint,
+        *new_endpoints().get(&listener()).unwrap()
+    );
     assert_eq!(quorum.error_code(request), None);
 
-    assert_eq!(quorum.complete_probe(SUPPORTED), Connection::Free);
+    assert_eq!(quorum.complete_api_versions(SUPPORTS_ALL_VERSIONS), Connection::Free);
     assert_eq!(quorum.error_code(request), Some(ErrorCode::None));
     assert_eq!(quorum.log.voters().endpoints(2), new_endpoints());
     assert!(quorum.log.voters_offset() >= quorum.leader.high_watermark());
@@ -38,7 +42,7 @@ fn an_updated_voter_is_probed_at_its_new_endpoint_and_acknowledged_before_the_co
     assert!(!quorum.is_pending());
     // Another update appends another record.
     let next = quorum.update(&update_voter(key(2)));
-    let _ = quorum.complete_probe(SUPPORTED);
+    let _ = quorum.complete_api_versions(SUPPORTS_ALL_VERSIONS);
     assert_eq!(quorum.error_code(next), Some(ErrorCode::None));
     assert_eq!(quorum.log.voters().endpoints(2), voter(2).endpoints);
 }
@@ -46,10 +50,10 @@ fn an_updated_voter_is_probed_at_its_new_endpoint_and_acknowledged_before_the_co
 #[test]
 fn an_update_that_changes_nothing_is_written_as_well() {
     let mut quorum = Quorum::caught_up([1, 2, 3]);
-    let before = quorum.end;
+    let before = quorum.end_offset;
     quorum.update(&update_voter(key(2)));
-    let _ = quorum.complete_probe(SUPPORTED);
-    assert_eq!(quorum.end, before + 1);
+    let _ = quorum.complete_api_versions(SUPPORTS_ALL_VERSIONS);
+    assert_eq!(quorum.end_offset, before + 1);
 }
 
 #[test]
@@ -59,7 +63,7 @@ fn an_update_counts_for_check_quorum() {
     quorum.advance(1_500);
     assert_eq!(quorum.leader.check_quorum_remaining_ms(quorum.now), 1_500);
     quorum.update(&update_voter(key(2)));
-    let _ = quorum.complete_probe(SUPPORTED);
+    let _ = quorum.complete_api_versions(SUPPORTS_ALL_VERSIONS);
     assert_eq!(quorum.leader.check_quorum_remaining_ms(quorum.now), 3_000);
     quorum.advance(3_000);
     assert_eq!(quorum.leader.check_quorum_remaining_ms(quorum.now), 0);
@@ -69,8 +73,8 @@ fn an_update_counts_for_check_quorum() {
 fn a_rejected_update_does_not_count_for_check_quorum() {
     let mut quorum = Quorum::caught_up([1, 2, 3]);
     quorum.advance(1_500);
-    quorum.update(&update_voter(key_on_disk(2, 7)));
-    let _ = quorum.complete_probe(SUPPORTED);
+    quorum.update(&update_voter(key_with_directory(2, 7)));
+    let _ = quorum.complete_api_versions(SUPPORTS_ALL_VERSIONS);
     assert_eq!(quorum.leader.check_quorum_remaining_ms(quorum.now), 1_500);
 }
 
@@ -78,7 +82,7 @@ fn a_rejected_update_does_not_count_for_check_quorum() {
 fn a_voter_that_does_not_support_the_kraft_version_is_not_updated() {
     let mut quorum = Quorum::caught_up([1, 2, 3]);
     let request = quorum.update(&UpdateVoter { max_version: 0, ..update_voter(key(2)) });
-    let _ = quorum.complete_probe(ProbeOutcome::Supports(Some(SupportedVersions::ONLY_V0)));
+    let _ = quorum.complete_api_versions(ProbeOutcome::Supports(Some(SupportedVersions::ONLY_V0)));
     assert!(matches!(
         quorum.response_to(request).result,
         Err(ChangeError::LevelUnsupported { .. })
@@ -94,17 +98,17 @@ fn an_endpoint_that_does_not_respond_is_not_written() {
         quorum.update(&UpdateVoter { endpoints: new_endpoints(), ..update_voter(key(2)) });
     quorum.advance(i64::from(REQUEST_TIMEOUT_MS));
     assert_eq!(quorum.error_code(request), Some(ErrorCode::RequestTimedOut));
-    assert_eq!(quorum.complete_probe(SUPPORTED), Connection::Free);
+    assert_eq!(quorum.complete_api_versions(SUPPORTS_ALL_VERSIONS), Connection::Free);
     assert_eq!(quorum.log, before);
 }
 
 #[test]
-fn a_non_voter_is_probed_first_and_then_rejected() {
-    for replica in [key_on_disk(2, 7), key(4)] {
+fn an_update_of_a_non_voter_is_rejected_after_api_versions() {
+    for replica in [key_with_directory(2, 7), key(4)] {
         let mut quorum = Quorum::caught_up([1, 2, 3]);
         let request = quorum.update(&update_voter(replica));
         assert_eq!(quorum.error_code(request), None);
-        let _ = quorum.complete_probe(SUPPORTED);
+        let _ = quorum.complete_api_versions(SUPPORTS_ALL_VERSIONS);
         assert_eq!(quorum.error_code(request), Some(ErrorCode::VoterNotFound));
     }
 }
@@ -113,11 +117,11 @@ fn a_non_voter_is_probed_first_and_then_rejected() {
 #[test]
 fn the_leader_is_not_updated_by_a_request() {
     let mut quorum = Quorum::caught_up([1, 2, 3]);
-    for replica in [key(1), key_on_disk(1, 9)] {
+    for replica in [key(1), key_with_directory(1, 9)] {
         let request = quorum.update(&update_voter(replica));
         assert_eq!(quorum.error_code(request), Some(ErrorCode::InvalidRequest));
     }
-    assert!(quorum.probes.is_empty());
+    assert!(quorum.api_versions_requests.is_empty());
 }
 
 #[test]
@@ -126,7 +130,7 @@ fn an_update_waits_for_the_last_change_to_be_committed() {
     quorum.remove_replica(key(3));
     quorum.advance(i64::from(REQUEST_TIMEOUT_MS));
     let request = quorum.update(&update_voter(key(2)));
-    let _ = quorum.complete_probe(SUPPORTED);
+    let _ = quorum.complete_api_versions(SUPPORTS_ALL_VERSIONS);
     assert!(matches!(
         quorum.response_to(request).result,
         Err(ChangeError::UncommittedVoters { .. })
@@ -138,14 +142,14 @@ fn an_update_waits_for_the_last_change_to_be_committed() {
 fn an_acknowledged_but_uncommitted_update_stops_being_pending_on_timeout() {
     let mut quorum = Quorum::caught_up([1, 2, 3]);
     let request = quorum.update(&update_voter(key(2)));
-    let _ = quorum.complete_probe(SUPPORTED);
+    let _ = quorum.complete_api_versions(SUPPORTS_ALL_VERSIONS);
     quorum.advance(i64::from(REQUEST_TIMEOUT_MS));
     assert!(!quorum.is_pending());
     assert_eq!(quorum.error_code(request), Some(ErrorCode::None));
 }
 
 #[test]
-fn a_leader_that_resigns_names_itself_in_the_response() {
+fn a_leader_that_resigns_returns_itself_as_the_current_leader() {
     let mut quorum = Quorum::caught_up([1, 2, 3]);
     let request = quorum.update(&update_voter(key(2)));
     quorum.resign();
@@ -175,7 +179,7 @@ fn an_update_whose_voter_does_not_respond_blocks_one_addition() {
     let add = quorum.add_replica(key(4));
     assert_eq!(quorum.error_code(add), Some(ErrorCode::RequestTimedOut));
     quorum.advance(1_000);
-    // A request that is rejected for another reason preempts nothing.
+    // A request that is rejected for another reason does not preempt the pending update.
     let duplicate = quorum.add_replica(key(3));
     assert_eq!(quorum.error_code(duplicate), Some(ErrorCode::DuplicateVoter));
     assert_eq!(quorum.error_code(update), None);
@@ -186,7 +190,7 @@ fn an_update_whose_voter_does_not_respond_blocks_one_addition() {
     // The voter retries its update, which is rejected while the addition is in progress.
     let update = quorum.update(&update_voter(key(2)));
     assert_eq!(quorum.error_code(update), Some(ErrorCode::RequestTimedOut));
-    let _ = quorum.complete_probe(SUPPORTED);
+    let _ = quorum.complete_api_versions(SUPPORTS_ALL_VERSIONS);
     quorum.catch_up(key(2));
     quorum.catch_up(key(3));
     assert_eq!(
@@ -208,7 +212,7 @@ fn consecutive_updates_block_only_one_removal() {
 }
 
 #[test]
-fn an_addition_is_preempted_only_if_it_is_an_auto_join_during_its_probe() {
+fn an_addition_is_preempted_only_if_it_is_an_auto_join_that_awaits_api_versions() {
     let join = AddVoter { acknowledge: Acknowledge::Appended, ..add_voter(key(4)) };
     for (add, has_response, is_preempted) in
         [(join.clone(), false, true), (join, true, false), (add_voter(key(4)), false, false)]
@@ -217,7 +221,7 @@ fn an_addition_is_preempted_only_if_it_is_an_auto_join_during_its_probe() {
         quorum.catch_up(key(4));
         quorum.add(&add);
         if has_response {
-            let _ = quorum.complete_probe(SUPPORTED);
+            let _ = quorum.complete_api_versions(SUPPORTS_ALL_VERSIONS);
         }
         quorum.remove_replica(key(3));
         quorum.advance(1);

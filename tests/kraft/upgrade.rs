@@ -1,7 +1,8 @@
 //! The upgrade from static voters (`kraft.version` 0) to voters in the log (KAFKA-16538).
 
 use crate::quorum::{
-    EPOCH, LEADER, Quorum, SUPPORTED, key, key_on_disk, update_voter, voter, voters,
+    EPOCH, LEADER, Quorum, SUPPORTS_ALL_VERSIONS, key, key_with_directory, update_voter, voter,
+    voters,
 };
 use crate::seed::cases;
 use kafka_coordination::ErrorCode;
@@ -30,12 +31,12 @@ impl Quorum {
     }
 
     /// A voter sends `UpdateRaftVoter`, and gets its response at once.
-    fn collect_update(&mut self, id: i32) {
-        let end = self.end;
+    fn send_update_voter(&mut self, id: i32) {
+        let end = self.end_offset;
         let request = self.update(&update_voter(key(id)));
-        let _ = self.complete_probe(SUPPORTED);
+        let _ = self.complete_api_versions(SUPPORTS_ALL_VERSIONS);
         assert_eq!(self.error_code(request), Some(ErrorCode::None));
-        assert_eq!(self.end, end, "nothing is written");
+        assert_eq!(self.end_offset, end, "nothing is written");
         assert!(!self.is_pending());
     }
 }
@@ -44,9 +45,9 @@ const CASES: u32 = 300;
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// A new leader is elected. It has the uncommitted records if `has_all` is set.
+    /// A new leader is elected. Its log has the uncommitted records if `has_uncommitted` is set.
     Elect {
-        has_all: bool,
+        has_uncommitted: bool,
     },
     /// A voter sends `UpdateRaftVoter`.
     Update {
@@ -77,7 +78,7 @@ fn step() -> impl Strategy<Value = Step> {
     let level = prop_oneof![1 => Just(KRaftVersion::V0), 2 => Just(KRaftVersion::V1)];
     let mode = prop_oneof![3 => Just(UpgradeMode::Apply), 1 => Just(UpgradeMode::ValidateOnly)];
     prop_oneof![
-        2 => any::<bool>().prop_map(|has_all| Step::Elect { has_all }),
+        2 => any::<bool>().prop_map(|has_uncommitted| Step::Elect { has_uncommitted }),
         6 => (2..4_i32).prop_map(|id| Step::Update { id }),
         4 => (level, mode).prop_map(|(level, mode)| Step::Upgrade { level, mode }),
         1 => id.clone().prop_map(|id| Step::Add { id }),
@@ -89,21 +90,21 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 /// Applies one step, and updates the committed offset.
-fn run(mut quorum: Quorum, committed: &mut i64, step: &Step) -> Quorum {
+fn apply_step(mut quorum: Quorum, committed: &mut i64, step: &Step) -> Quorum {
     quorum.defers_appends = true;
     match step {
-        Step::Elect { has_all } => {
+        Step::Elect { has_uncommitted } => {
             let mut log = quorum.log.clone();
-            if !has_all {
+            if !has_uncommitted {
                 log.truncate_to(*committed);
             }
             return Quorum::elected(voter(LEADER), log);
         }
         Step::Update { id } => {
-            let sent = quorum.probes.len();
+            let sent = quorum.api_versions_requests.len();
             quorum.update(&update_voter(key(*id)));
-            if quorum.probes.len() > sent {
-                let _ = quorum.complete_probe(SUPPORTED);
+            if quorum.api_versions_requests.len() > sent {
+                let _ = quorum.complete_api_versions(SUPPORTS_ALL_VERSIONS);
             }
         }
         Step::Upgrade { level, mode } => {
@@ -114,10 +115,10 @@ fn run(mut quorum: Quorum, committed: &mut i64, step: &Step) -> Quorum {
             quorum.execute_effects();
         }
         Step::Add { id } => {
-            let sent = quorum.probes.len();
+            let sent = quorum.api_versions_requests.len();
             quorum.add_replica(key(*id));
-            if quorum.probes.len() > sent {
-                let _ = quorum.complete_probe(SUPPORTED);
+            if quorum.api_versions_requests.len() > sent {
+                let _ = quorum.complete_api_versions(SUPPORTS_ALL_VERSIONS);
             }
         }
         Step::Remove { id } => {
@@ -136,13 +137,13 @@ fn run(mut quorum: Quorum, committed: &mut i64, step: &Step) -> Quorum {
 }
 
 #[test]
-fn voter_updates_are_collected_and_then_written_with_kraft_version() {
+fn voter_updates_are_kept_in_memory_and_written_by_the_upgrade() {
     let mut quorum = Quorum::static_caught_up([1, 2, 3]);
-    let unknown = |id| Err(UpgradeError::LevelUnsupported { id, level: KRaftVersion::V1 });
-    assert_eq!(quorum.upgrade(EPOCH, UpgradeMode::Apply), unknown(2));
-    quorum.collect_update(2);
-    assert_eq!(quorum.upgrade(EPOCH, UpgradeMode::Apply), unknown(3));
-    quorum.collect_update(3);
+    let unsupported = |id| Err(UpgradeError::LevelUnsupported { id, level: KRaftVersion::V1 });
+    assert_eq!(quorum.upgrade(EPOCH, UpgradeMode::Apply), unsupported(2));
+    quorum.send_update_voter(2);
+    assert_eq!(quorum.upgrade(EPOCH, UpgradeMode::Apply), unsupported(3));
+    quorum.send_update_voter(3);
     assert_eq!(quorum.upgrade(EPOCH, UpgradeMode::ValidateOnly), Ok(true));
     assert!(quorum.queued.is_empty());
     assert_eq!(quorum.leader.requested_version(), None);
@@ -158,7 +159,7 @@ fn voter_updates_are_collected_and_then_written_with_kraft_version() {
     let pending = quorum.queued.clone();
     quorum.queued.clear();
     let request = quorum.update(&update_voter(key(2)));
-    let _ = quorum.complete_probe(SUPPORTED);
+    let _ = quorum.complete_api_versions(SUPPORTS_ALL_VERSIONS);
     assert_eq!(quorum.response_to(request).result, Err(ChangeError::UpgradeUnderWay));
     assert_eq!(quorum.error_code(request), Some(ErrorCode::RequestTimedOut));
     let request = quorum.add_replica(key(4));
@@ -175,44 +176,44 @@ fn voter_updates_are_collected_and_then_written_with_kraft_version() {
     let downgrade = quorum.upgrade_to(EPOCH, KRaftVersion::V0, UpgradeMode::Apply);
     assert_eq!(downgrade.unwrap_err().code(), ErrorCode::InvalidUpdateVersion);
     let request = quorum.update(&UpdateVoter { max_version: 0, ..update_voter(key(2)) });
-    let _ = quorum.complete_probe(ProbeOutcome::Supports(Some(SupportedVersions::ONLY_V0)));
+    let _ = quorum.complete_api_versions(ProbeOutcome::Supports(Some(SupportedVersions::ONLY_V0)));
     assert_eq!(quorum.error_code(request), Some(ErrorCode::InvalidRequest));
-    let request = quorum.update(&update_voter(key_on_disk(2, 9)));
-    let _ = quorum.complete_probe(SUPPORTED);
+    let request = quorum.update(&update_voter(key_with_directory(2, 9)));
+    let _ = quorum.complete_api_versions(SUPPORTS_ALL_VERSIONS);
     assert_eq!(quorum.error_code(request), Some(ErrorCode::VoterNotFound));
 
-    // An update goes to the log now.
-    let end = quorum.end;
+    // An `UpdateRaftVoter` is now appended to the log.
+    let end = quorum.end_offset;
     let request = quorum.update(&update_voter(key(2)));
-    let _ = quorum.complete_probe(SUPPORTED);
-    assert_eq!((quorum.error_code(request), quorum.end), (Some(ErrorCode::None), end + 1));
+    let _ = quorum.complete_api_versions(SUPPORTS_ALL_VERSIONS);
+    assert_eq!((quorum.error_code(request), quorum.end_offset), (Some(ErrorCode::None), end + 1));
 }
 
 #[test]
 fn at_kraft_version_0_an_update_replaces_the_directory_id() {
     let mut quorum = Quorum::static_caught_up([1, 2]);
-    quorum.collect_update(2);
-    let request = quorum.update(&update_voter(key_on_disk(2, 5)));
-    let _ = quorum.complete_probe(SUPPORTED);
+    quorum.send_update_voter(2);
+    let request = quorum.update(&update_voter(key_with_directory(2, 5)));
+    let _ = quorum.complete_api_versions(SUPPORTS_ALL_VERSIONS);
     assert_eq!(quorum.error_code(request), Some(ErrorCode::None));
-    let collected = quorum.leader.volatile_voters().unwrap();
-    assert!(collected.is_voter(&key_on_disk(2, 5)));
-    assert!(!collected.is_voter(&key(2)));
-    assert!(collected.is_voter(&key(1)), "the leader's own key is included");
-    // A replica that is not configured is not a voter.
+    let volatile_voters = quorum.leader.volatile_voters().unwrap();
+    assert!(volatile_voters.is_voter(&key_with_directory(2, 5)));
+    assert!(!volatile_voters.is_voter(&key(2)));
+    assert!(volatile_voters.is_voter(&key(1)), "the leader's own key is included");
+    // A replica that is not in `controller.quorum.voters` is not a voter.
     let request = quorum.update(&update_voter(key(3)));
-    let _ = quorum.complete_probe(SUPPORTED);
+    let _ = quorum.complete_api_versions(SUPPORTS_ALL_VERSIONS);
     assert_eq!(quorum.error_code(request), Some(ErrorCode::VoterNotFound));
 }
 
 #[test]
-fn an_update_whose_probe_completes_after_the_upgrade_is_rejected() {
+fn an_update_whose_api_versions_response_arrives_after_the_upgrade_is_rejected() {
     let mut quorum = Quorum::static_caught_up([1, 2]);
-    quorum.collect_update(2);
-    let request = quorum.update(&update_voter(key_on_disk(2, 5)));
+    quorum.send_update_voter(2);
+    let request = quorum.update(&update_voter(key_with_directory(2, 5)));
     assert_eq!(quorum.upgrade(EPOCH, UpgradeMode::Apply), Ok(true));
     let queued = std::mem::take(&mut quorum.queued);
-    let _ = quorum.complete_probe(SUPPORTED);
+    let _ = quorum.complete_api_versions(SUPPORTS_ALL_VERSIONS);
     assert_eq!(quorum.error_code(request), Some(ErrorCode::RequestTimedOut));
     quorum.queued = queued;
     quorum.append();
@@ -220,12 +221,12 @@ fn an_update_whose_probe_completes_after_the_upgrade_is_rejected() {
 }
 
 #[test]
-fn collected_voter_updates_are_lost_with_the_epoch() {
+fn volatile_voter_updates_are_lost_on_a_leader_change() {
     let mut quorum = Quorum::static_caught_up([1, 2]);
-    quorum.collect_update(2);
+    quorum.send_update_voter(2);
     let next = Quorum::elected(voter(1), quorum.log.clone());
-    let collected = next.leader.volatile_voters().unwrap();
-    assert_eq!(collected.get(2).unwrap().key.directory_id, None);
+    let volatile_voters = next.leader.volatile_voters().unwrap();
+    assert_eq!(volatile_voters.get(2).unwrap().key.directory_id, None);
 }
 
 proptest! {
@@ -238,7 +239,7 @@ proptest! {
         let mut quorum = Quorum::static_caught_up([1, 2, 3]);
         let (mut committed, mut level) = (0, KRaftVersion::V0);
         for step in &steps {
-            quorum = run(quorum, &mut committed, step);
+            quorum = apply_step(quorum, &mut committed, step);
             let written = quorum.log.kraft_versions().map(|(_, level)| level);
             let queued = quorum.queued.iter().flat_map(|queued| &queued.records);
             let queued = queued.filter_map(|record| match record {

@@ -1,6 +1,6 @@
 //! The invariants of voter sets, their encoding and their history: one test per invariant.
 
-use crate::quorum::{key_on_disk, voters};
+use crate::quorum::{key_with_directory, voters};
 use crate::seed::cases;
 use kafka_coordination::Timestamp;
 use kafka_coordination::kraft::format::{DynamicVoter, DynamicVoters};
@@ -18,7 +18,7 @@ const CASES: u32 = 300;
 
 fn replica() -> impl Strategy<Value = ReplicaKey> {
     (0..6, 0..3_u32).prop_map(|(id, disk)| {
-        if disk == 0 { ReplicaKey::without_directory(id) } else { key_on_disk(id, disk) }
+        if disk == 0 { ReplicaKey::without_directory(id) } else { key_with_directory(id, disk) }
     })
 }
 
@@ -31,8 +31,8 @@ fn endpoints() -> impl Strategy<Value = Endpoints> {
 }
 
 fn node() -> impl Strategy<Value = VoterNode> {
-    (replica(), endpoints(), 0..3_i16, 0..3_i16).prop_map(|(key, endpoints, min, more)| {
-        let supported_versions = SupportedVersions::new(min, min + more).unwrap();
+    (replica(), endpoints(), 0..3_i16, 0..3_i16).prop_map(|(key, endpoints, min, extra)| {
+        let supported_versions = SupportedVersions::new(min, min + extra).unwrap();
         VoterNode { key, endpoints, supported_versions }
     })
 }
@@ -45,7 +45,7 @@ proptest! {
     #![proptest_config(cases(CASES))]
 
     #[test]
-    fn voters_are_read_back_from_their_record(set in voter_set()) {
+    fn a_voter_set_round_trips_through_its_voters_record(set in voter_set()) {
         let mut value = Vec::new();
         set.encode(&mut value).unwrap();
         let mut rest = value.as_slice();
@@ -56,14 +56,14 @@ proptest! {
 
     #[test]
     fn an_addition_and_a_removal_undo_each_other(set in voter_set(), voter in node()) {
-        if let Ok(more) = set.add_voter(voter.clone())
+        if let Ok(larger) = set.add_voter(voter.clone())
             && !set.is_empty()
         {
-            prop_assert_eq!(more.remove_voter(&voter.key), Ok(set.clone()));
+            prop_assert_eq!(larger.remove_voter(&voter.key), Ok(set.clone()));
         }
         for voter in &set {
-            if let Ok(less) = set.remove_voter(&voter.key) {
-                prop_assert_eq!(less.add_voter(voter.clone()), Ok(set.clone()));
+            if let Ok(smaller) = set.remove_voter(&voter.key) {
+                prop_assert_eq!(smaller.add_voter(voter.clone()), Ok(set.clone()));
             }
         }
     }
@@ -73,12 +73,12 @@ proptest! {
         set in voter_set(),
         voter in node(),
     ) {
-        if let Ok(more) = set.add_voter(voter.clone()) {
-            prop_assert_eq!(more.len(), set.len() + 1);
+        if let Ok(larger) = set.add_voter(voter.clone()) {
+            prop_assert_eq!(larger.len(), set.len() + 1);
         }
-        if let Ok(less) = set.remove_voter(&voter.key) {
-            prop_assert_eq!(less.len() + 1, set.len());
-            prop_assert!(!less.is_empty());
+        if let Ok(smaller) = set.remove_voter(&voter.key) {
+            prop_assert_eq!(smaller.len() + 1, set.len());
+            prop_assert!(!smaller.is_empty());
         }
         let updates = [
             set.update_voter(voter.clone()),
@@ -118,7 +118,7 @@ proptest! {
 
     #[test]
     fn initial_voters_round_trip_through_their_string(
-        written in prop::collection::btree_map(
+        entries in prop::collection::btree_map(
             any::<u16>(), ("[a-z0-9:.-]{0,12}", 1..=u16::MAX, 1..u128::MAX), 1..5,
         ),
     ) {
@@ -126,25 +126,25 @@ proptest! {
             let directory_id = DirectoryId::from_u128(directory).unwrap();
             DynamicVoter::new(id.into(), host, port, directory_id).unwrap()
         };
-        let voters = DynamicVoters::new(written.into_iter().map(voter)).unwrap();
+        let voters = DynamicVoters::new(entries.into_iter().map(voter)).unwrap();
         prop_assert_eq!(voters.to_string().parse(), Ok(voters));
     }
 }
 
 /// An operation on a `LogHistory`.
 #[derive(Clone, Debug)]
-enum Step {
+enum HistoryOp {
     Add { offset: i64 },
     TruncateNew { end: i64 },
     TruncateOld { start: i64 },
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn history_op() -> impl Strategy<Value = HistoryOp> {
     let offset = -2..40_i64;
     prop_oneof![
-        4 => offset.clone().prop_map(|offset| Step::Add { offset }),
-        1 => offset.clone().prop_map(|end| Step::TruncateNew { end }),
-        1 => offset.prop_map(|start| Step::TruncateOld { start }),
+        4 => offset.clone().prop_map(|offset| HistoryOp::Add { offset }),
+        1 => offset.clone().prop_map(|end| HistoryOp::TruncateNew { end }),
+        1 => offset.prop_map(|start| HistoryOp::TruncateOld { start }),
     ]
 }
 
@@ -153,33 +153,33 @@ proptest! {
 
     #[test]
     fn log_history_matches_a_naive_list(
-        steps in prop::collection::vec(step(), 0..40),
+        history_ops in prop::collection::vec(history_op(), 0..40),
     ) {
         let mut history = LogHistory::new();
-        let mut list: Vec<(i64, usize)> = Vec::new();
-        for (value, step) in steps.into_iter().enumerate() {
-            match step {
-                Step::Add { offset } => {
-                    let is_valid = offset >= -1 && list.iter().all(|&(at, _)| at < offset);
+        let mut model: Vec<(i64, usize)> = Vec::new();
+        for (value, history_op) in history_ops.into_iter().enumerate() {
+            match history_op {
+                HistoryOp::Add { offset } => {
+                    let is_valid = offset >= -1 && model.iter().all(|&(at, _)| at < offset);
                     prop_assert_eq!(history.add_at(offset, value).is_ok(), is_valid);
                     if is_valid {
-                        list.push((offset, value));
+                        model.push((offset, value));
                     }
                 }
-                Step::TruncateNew { end } => {
+                HistoryOp::TruncateNew { end } => {
                     history.truncate_new_entries(end);
-                    list.retain(|&(at, _)| at < end);
+                    model.retain(|&(at, _)| at < end);
                 }
-                Step::TruncateOld { start } => {
+                HistoryOp::TruncateOld { start } => {
                     history.truncate_old_entries(start);
-                    let kept = list.iter().map(|&(at, _)| at).filter(|&at| at <= start).max();
-                    list.retain(|&(at, _)| at > start || Some(at) == kept);
+                    let kept = model.iter().map(|&(at, _)| at).filter(|&at| at <= start).max();
+                    model.retain(|&(at, _)| at > start || Some(at) == kept);
                 }
             }
-            prop_assert!(history.iter().map(|(at, value)| (at, *value)).eq(list.iter().copied()));
+            prop_assert!(history.iter().map(|(at, value)| (at, *value)).eq(model.iter().copied()));
             for offset in -3..42 {
-                let naive = list.iter().rev().find(|&&(at, _)| at <= offset).map(|(_, value)| value);
-                prop_assert_eq!(history.value_at_or_before(offset), naive);
+                let expected = model.iter().rev().find(|&&(at, _)| at <= offset).map(|(_, value)| value);
+                prop_assert_eq!(history.value_at_or_before(offset), expected);
             }
         }
     }
@@ -262,7 +262,7 @@ impl Log {
         self.end()
     }
 
-    /// Feeds `control_log` the snapshot and batches that it asks for, up to offset `end`.
+    /// Feeds `control_log` the snapshot and batches that `next_read` requests, up to offset `end`.
     fn read(&self, control_log: &mut ControlLog, end: i64) {
         let latest = self.snapshots.last_key_value();
         let latest = latest.map(|(&end, _)| OffsetAndEpoch::new(end, i32::from(end > 0)));
@@ -296,7 +296,7 @@ impl Log {
     }
 
     /// Returns a new `ControlLog` that has read the whole log.
-    fn fresh(&self) -> ControlLog {
+    fn read_from_scratch(&self) -> ControlLog {
         let mut control_log = ControlLog::new(voters([9]));
         self.read(&mut control_log, self.end());
         control_log
@@ -305,24 +305,24 @@ impl Log {
 
 /// An operation on the log.
 #[derive(Clone, Debug)]
-enum Event {
+enum LogOp {
     Append(Vec<Batch>),
     Truncate {
         below_end: i64,
     },
     /// A leader's snapshot replaces the log.
-    Install {
+    InstallSnapshot {
         beyond_end: i64,
         records: Vec<ControlRecord>,
     },
 }
 
-fn event() -> impl Strategy<Value = Event> {
+fn log_op() -> impl Strategy<Value = LogOp> {
     prop_oneof![
-        4 => prop::collection::vec(batch(), 0..4).prop_map(Event::Append),
-        2 => (0..8_i64).prop_map(|below_end| Event::Truncate { below_end }),
+        4 => prop::collection::vec(batch(), 0..4).prop_map(LogOp::Append),
+        2 => (0..8_i64).prop_map(|below_end| LogOp::Truncate { below_end }),
         1 => (1..9_i64, snapshot())
-            .prop_map(|(beyond_end, records)| Event::Install { beyond_end, records }),
+            .prop_map(|(beyond_end, records)| LogOp::InstallSnapshot { beyond_end, records }),
     ]
 }
 
@@ -332,20 +332,20 @@ proptest! {
     #[test]
     fn after_any_operations_the_state_equals_a_fresh_read_of_the_log(
         bootstrap in prop::option::of(snapshot()),
-        events in prop::collection::vec(event(), 0..12),
+        log_ops in prop::collection::vec(log_op(), 0..12),
     ) {
         let mut log = Log::default();
         log.snapshots.extend(bootstrap.map(|records| (0, records)));
-        let mut control_log = log.fresh();
-        for event in events {
-            match event {
-                Event::Append(batches) => log.batches.extend(batches),
-                Event::Truncate { below_end } => {
+        let mut control_log = log.read_from_scratch();
+        for log_op in log_ops {
+            match log_op {
+                LogOp::Append(batches) => log.batches.extend(batches),
+                LogOp::Truncate { below_end } => {
                     let end = log.truncate((log.end() - below_end).max(log.start));
                     control_log.truncate_to(end);
                     prop_assert!(control_log.next_offset() <= end);
                 }
-                Event::Install { beyond_end, records } => {
+                LogOp::InstallSnapshot { beyond_end, records } => {
                     let end = log.end() + beyond_end;
                     let snapshots = BTreeMap::from([(end, records)]);
                     log = Log { start: end, batches: Vec::new(), snapshots };
@@ -353,7 +353,7 @@ proptest! {
             }
             log.read(&mut control_log, log.end());
             prop_assert_eq!(control_log.next_offset(), log.end());
-            prop_assert_eq!(&control_log, &log.fresh());
+            prop_assert_eq!(&control_log, &log.read_from_scratch());
         }
     }
 
@@ -371,7 +371,7 @@ proptest! {
             end += batch.records();
         }
         log.read(&mut control_log, end);
-        prop_assert_eq!(control_log, log.fresh());
+        prop_assert_eq!(control_log, log.read_from_scratch());
     }
 
     #[test]
@@ -379,8 +379,8 @@ proptest! {
         batches in prop::collection::vec(batch(), 0..12),
     ) {
         let log = Log { batches, ..Log::default() };
-        let control_log = log.fresh();
-        let (mut offset, mut known, mut level) = (0, None, KRaftVersion::V0);
+        let control_log = log.read_from_scratch();
+        let (mut offset, mut latest_voters, mut level) = (0, None, KRaftVersion::V0);
         for batch in &log.batches {
             let records = match batch {
                 Batch::Data { records } => vec![ControlRecord::SnapshotFooter; usize::try_from(*records).unwrap()],
@@ -388,11 +388,11 @@ proptest! {
             };
             for record in records {
                 match record {
-                    ControlRecord::Voters(voters) => known = Some(voters),
+                    ControlRecord::Voters(voters) => latest_voters = Some(voters),
                     ControlRecord::KRaftVersion(version) => level = version,
                     _ => {}
                 }
-                prop_assert_eq!(control_log.voters_at(offset), Ok(known.as_ref()));
+                prop_assert_eq!(control_log.voters_at(offset), Ok(latest_voters.as_ref()));
                 prop_assert_eq!(control_log.kraft_version_at(offset), Ok(level));
                 offset += 1;
             }

@@ -1,6 +1,6 @@
 //! Voters: keys, endpoints and voter sets.
 
-use crate::quorum::{key, key_on_disk, listener, voter, voters};
+use crate::quorum::{key, key_with_directory, listener, voter, voters};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::voters::{
     DirectoryId, Endpoint, Endpoints, KRaftVersion, ParseDirectoryIdError, ReplicaKey,
@@ -11,7 +11,7 @@ use rand_pcg::rand_core::SeedableRng;
 use std::collections::HashSet;
 
 /// Returns voter sets of sizes `a` and `b` that share `common` voters.
-fn with_common(a: i32, b: i32, common: i32) -> (VoterSet, VoterSet) {
+fn overlapping_voter_sets(a: i32, b: i32, common: i32) -> (VoterSet, VoterSet) {
     (voters(0..a), voters((a - common)..(a - common + b)))
 }
 
@@ -26,12 +26,14 @@ fn all_majorities_overlap(a: &VoterSet, b: &VoterSet) -> bool {
         let majority = set.majority();
         subsets.filter(move |subset| subset.len() >= majority).collect::<Vec<_>>()
     };
-    let of_b = majorities(b);
-    majorities(a).iter().all(|of_a| of_b.iter().all(|of_b| !of_a.is_disjoint(of_b)))
+    let right_majorities = majorities(b);
+    majorities(a).iter().all(|left_majority| {
+        right_majorities.iter().all(|right_majority| !left_majority.is_disjoint(right_majority))
+    })
 }
 
 #[test]
-fn a_directory_id_is_read_as_kafka_reads_it() {
+fn a_directory_id_is_parsed_as_in_kafka() {
     let id = DirectoryId::from_u128(0x0007_0000_0000_0000_0065).unwrap();
     let parse = str::parse::<DirectoryId>;
     assert_eq!(id.to_string(), "AAAAAAAAAAcAAAAAAAAAZQ");
@@ -64,55 +66,55 @@ fn new_directory_ids_are_random_uuids_that_do_not_start_with_a_dash() {
 #[test]
 fn a_constant_random_generator_still_yields_a_valid_directory_id() {
     /// Always generates the bits that make an id start with `-`.
-    struct Dashes;
-    impl kafka_coordination::Random for Dashes {
+    struct LeadingDashRandom;
+    impl kafka_coordination::Random for LeadingDashRandom {
         fn below(&mut self, bound: core::num::NonZeroU32) -> u32 {
             0xf800 % bound
         }
     }
-    assert!(!DirectoryId::random(&mut Dashes).to_string().starts_with('-'));
+    assert!(!DirectoryId::random(&mut LeadingDashRandom).to_string().starts_with('-'));
 }
 
 #[test]
 fn hosts_are_compared_as_case_insensitive_strings() {
-    let at = |host: &str| Endpoints::new([Endpoint::new(listener(), host, 1)]);
-    assert_eq!(at("Host-1.Example"), at("host-1.example"));
-    assert_ne!(at("localhost"), at("127.0.0.1"));
-    assert_ne!(at("::1"), at("0:0:0:0:0:0:0:1"));
+    let endpoints_of = |host: &str| Endpoints::new([Endpoint::new(listener(), host, 1)]);
+    assert_eq!(endpoints_of("Host-1.Example"), endpoints_of("host-1.example"));
+    assert_ne!(endpoints_of("localhost"), endpoints_of("127.0.0.1"));
+    assert_ne!(endpoints_of("::1"), endpoints_of("0:0:0:0:0:0:0:1"));
 }
 
 #[test]
-fn adding_rejects_a_duplicate_id() {
-    let three = voters([1, 2, 3]);
-    let other_disk = VoterNode { key: key_on_disk(2, 9), ..voter(2) };
+fn add_voter_rejects_a_duplicate_id() {
+    let three_voters = voters([1, 2, 3]);
+    let other_disk = VoterNode { key: key_with_directory(2, 9), ..voter(2) };
     for duplicate in [voter(2), other_disk] {
-        let error = three.add_voter(duplicate.clone()).unwrap_err();
+        let error = three_voters.add_voter(duplicate.clone()).unwrap_err();
         assert_eq!(error, VoterChangeError::Duplicate { key: duplicate.key, voter: key(2) });
         assert_eq!(error.code(), ErrorCode::DuplicateVoter);
     }
-    assert_eq!(three.add_voter(voter(4)), Ok(voters([1, 2, 3, 4])));
+    assert_eq!(three_voters.add_voter(voter(4)), Ok(voters([1, 2, 3, 4])));
 }
 
 #[test]
-fn removing_rejects_an_unknown_voter_and_the_last_voter() {
-    let three = voters([1, 2, 3]);
+fn remove_voter_rejects_an_unknown_voter_and_the_last_voter() {
+    let three_voters = voters([1, 2, 3]);
     for (replica, present) in [
         (ReplicaKey::without_directory(4), None),
         (key(4), None),
-        (key_on_disk(3, 9), Some(key(3))),
+        (key_with_directory(3, 9), Some(key(3))),
     ] {
-        let error = three.remove_voter(&replica).unwrap_err();
+        let error = three_voters.remove_voter(&replica).unwrap_err();
         assert_eq!(error, VoterChangeError::NotFound { key: replica, voter: present });
         assert_eq!(error.code(), ErrorCode::VoterNotFound);
     }
-    assert_eq!(three.remove_voter(&key(3)), Ok(voters([1, 2])));
+    assert_eq!(three_voters.remove_voter(&key(3)), Ok(voters([1, 2])));
     let last = voters([1]).remove_voter(&key(1)).unwrap_err();
     assert_eq!(last, VoterChangeError::OnlyVoter { key: key(1) });
     assert_eq!(last.code(), ErrorCode::VoterNotFound);
 }
 
 #[test]
-fn supported_versions_are_a_range_from_zero_on() {
+fn supported_versions_are_a_non_negative_range() {
     for (min, max) in [(-1, 1), (0, -1), (2, 1), (i16::MIN, i16::MAX)] {
         assert!(SupportedVersions::new(min, max).is_err(), "{min} to {max}");
     }
@@ -127,17 +129,17 @@ fn has_overlapping_majority_matches_brute_force() {
     for a in 1..=5 {
         for b in 1..=5 {
             for common in 0..=a.min(b) {
-                let (before, after) = with_common(a, b, common);
-                let found = all_majorities_overlap(&before, &after);
-                assert_eq!(before.has_overlapping_majority(&after), found, "{a} {b} {common}");
+                let (before, after) = overlapping_voter_sets(a, b, common);
+                let expected = all_majorities_overlap(&before, &after);
+                assert_eq!(before.has_overlapping_majority(&after), expected, "{a} {b} {common}");
             }
         }
     }
 }
 
 #[test]
-fn a_set_is_cloned_without_copying_its_voters() {
-    let three = voters([1, 2, 3]);
-    let shared = three.clone();
-    assert_eq!(three.iter().as_slice().as_ptr(), shared.iter().as_slice().as_ptr());
+fn a_voter_set_is_cloned_without_copying_its_voters() {
+    let three_voters = voters([1, 2, 3]);
+    let shared = three_voters.clone();
+    assert_eq!(three_voters.iter().as_slice().as_ptr(), shared.iter().as_slice().as_ptr());
 }

@@ -87,7 +87,8 @@ fn pre_votes_are_granted_after_the_leader_has_resigned() {
     end_quorum_epoch(&mut host, 2, 5);
     assert!(host.grants_vote(3, 5, (10, 4), true));
     assert!(!host.grants_vote(3, 5, (9, 4), true));
-    // As the second of four successors, it waits an eighth of the maximum election backoff.
+    // As the second of four preferred successors, the replica waits an eighth of the maximum
+    // election backoff.
     host.advance(124);
     assert_eq!(host.role_and_epoch(), (ReplicaRole::Follower, 5));
 
@@ -96,7 +97,7 @@ fn pre_votes_are_granted_after_the_leader_has_resigned() {
     assert!(!host.grants_vote(4, 6, (10, 4), true), "it has fetched from the new leader");
 }
 
-/// When the leader is gone, an election may need the pre-vote of a replica that does not yet know
+/// When the leader is down, an election may need the pre-vote of a replica that does not yet know
 /// that it is a voter.
 #[test]
 fn an_observer_grants_pre_votes_after_its_fetch_timeout() {
@@ -153,7 +154,7 @@ fn a_vote_is_durable_before_its_response() {
         is_pre_vote: false,
     };
     host.handle_vote_request(&request);
-    let index = |wanted: fn(&ReplicaEffect) -> bool| host.effects.iter().rposition(wanted);
+    let index = |predicate: fn(&ReplicaEffect) -> bool| host.effects.iter().rposition(predicate);
     let persisted = index(
         |effect| matches!(effect, ReplicaEffect::Persist(persist) if persist.election.voted_key() == Some(key(2))),
     );

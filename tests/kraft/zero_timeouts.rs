@@ -1,23 +1,23 @@
-//! Timeouts of zero, which Kafka's config allows: the replica does not spin.
+//! Timeouts of zero, which Kafka's config allows, do not make the replica busy-loop.
 
 use crate::host::{Host, config, storage};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::kraft::message::{Answer, PartitionAnswer, Request, Response};
 use kafka_coordination::kraft::{ElectionState, ReplicaConfig, ReplicaRole};
 
-/// The number of calls at one instant after which a replica counts as spinning.
-const MAX_CALLS_AT_ONCE: usize = 20;
+/// The number of calls at one instant after which a replica counts as busy-looping.
+const MAX_CALLS_PER_INSTANT: usize = 20;
 
 /// Every combination of a replica's timeouts, from zero up.
 fn short_timeouts() -> impl Iterator<Item = ReplicaConfig> {
     let timeouts = [0, 1, 2, 1_000];
-    let choices = timeouts.into_iter().flat_map(move |election| {
-        let of_fetch = timeouts.into_iter().map(move |fetch| (election, fetch));
-        of_fetch.flat_map(move |(election, fetch)| {
+    let combinations = timeouts.into_iter().flat_map(move |election| {
+        let with_fetch = timeouts.into_iter().map(move |fetch| (election, fetch));
+        with_fetch.flat_map(move |(election, fetch)| {
             timeouts.into_iter().map(move |request| (election, fetch, request))
         })
     });
-    choices.map(|(election, fetch, request)| {
+    combinations.map(|(election, fetch, request)| {
         let mut config = config();
         config.quorum.election_timeout_ms = election;
         config.quorum.fetch_timeout_ms = fetch;
@@ -41,7 +41,7 @@ fn grant_votes(host: &mut Host) {
     }
 }
 
-/// Runs the timers for some time. Returns the roles that the replica had.
+/// Runs the timers for 50 ms. Returns the roles that the replica had.
 fn run_timers(mut host: Host, is_elected: bool) -> Vec<ReplicaRole> {
     let mut roles = Vec::new();
     for _ in 0..50 {
@@ -54,7 +54,7 @@ fn run_timers(mut host: Host, is_elected: bool) -> Vec<ReplicaRole> {
             roles.push(host.replica.role());
             calls += 1;
             assert!(
-                calls < MAX_CALLS_AT_ONCE,
+                calls < MAX_CALLS_PER_INSTANT,
                 "{:?}: {:?}",
                 host.replica.config(),
                 host.replica.inspect()
@@ -67,7 +67,7 @@ fn run_timers(mut host: Host, is_elected: bool) -> Vec<ReplicaRole> {
 }
 
 #[test]
-fn replicas_with_zero_timeouts_do_not_spin_in_any_role() {
+fn replicas_with_zero_timeouts_do_not_busy_loop_in_any_role() {
     let voters: [&[i32]; 3] = [&[1], &[1, 2, 3], &[2, 3]];
     for config in short_timeouts() {
         for voters in voters {
@@ -86,7 +86,7 @@ fn replicas_with_zero_timeouts_do_not_spin_in_any_role() {
 }
 
 #[test]
-fn a_leader_with_a_zero_fetch_timeout_announces_itself_and_does_not_spin() {
+fn a_leader_with_a_zero_fetch_timeout_does_not_busy_loop() {
     for fetch_timeout_ms in [0, 1, 2, 3] {
         let mut config = config();
         config.quorum.election_timeout_ms = 1;

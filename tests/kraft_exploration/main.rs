@@ -5,9 +5,9 @@
 //! votes and fetches are modelled.
 //!
 //! The bounds limit the replicas, the epochs that elections may start, and the voter changes that
-//! leaders accept. They also bound the rest: a log has at most an initial record, one record per
-//! election and one per change; and a crash, or a partitioned leader, matters only if an election
-//! follows. Every write is durable at once.
+//! leaders accept. This makes the state space finite: a log has at most an initial record, one
+//! record per election and one per voter change; and a crash, or a partitioned leader, matters only
+//! if an election follows. Every write is durable at once.
 
 #![allow(
     clippy::indexing_slicing,
@@ -18,20 +18,20 @@
     reason = "a test program, which fails by panicking"
 )]
 
-mod faults;
 mod fixtures;
+mod injected_bugs;
 mod model;
 mod properties;
 mod replica;
 mod symmetry;
 
-use model::{Bounds, Fault};
+use model::{Bounds, InjectedBug};
 use stateright::{Checker, HasDiscoveries, Model};
 use std::collections::BTreeSet;
 use std::io::Write;
 
-/// Visits every state within the bounds. Fewer than `min_states` states means that the model has
-/// lost transitions.
+/// Visits every state within the bounds. Fewer than `min_states` states means that a change to the
+/// model has removed transitions.
 fn explore(bounds: Bounds, min_states: usize) {
     let checker = bounds.checker().threads(2).spawn_bfs().join();
     let states = checker.unique_state_count();
@@ -47,57 +47,57 @@ fn explore(bounds: Bounds, min_states: usize) {
 fn violated_invariants(bounds: Bounds) -> BTreeSet<&'static str> {
     let checker = bounds.checker().threads(1).finish_when(HasDiscoveries::AnyFailures);
     let checker = checker.spawn_bfs().join();
-    let always = properties::always();
+    let always = properties::invariant_names();
     let found = checker.discoveries().into_keys();
     found.filter(|name| always.contains(name)).collect()
 }
 
 #[test]
 fn five_replicas_three_changes_and_a_concurrent_election() {
-    let fault = Fault::None;
-    explore(Bounds { replicas: 5, voters: 3, epochs: 2, requests: 3, fault }, 165_725);
+    let bug = InjectedBug::None;
+    explore(Bounds { replicas: 5, voters: 3, max_epoch: 2, voter_changes: 3, bug }, 165_725);
 }
 
 #[test]
 fn five_replicas_two_changes_and_two_concurrent_elections() {
-    let fault = Fault::None;
-    explore(Bounds { replicas: 5, voters: 3, epochs: 3, requests: 2, fault }, 104_929);
+    let bug = InjectedBug::None;
+    explore(Bounds { replicas: 5, voters: 3, max_epoch: 3, voter_changes: 2, bug }, 104_929);
 }
 
 #[test]
 fn four_voters_two_changes_and_two_concurrent_elections() {
-    let fault = Fault::None;
-    explore(Bounds { replicas: 4, voters: 4, epochs: 3, requests: 2, fault }, 44_253);
+    let bug = InjectedBug::None;
+    explore(Bounds { replicas: 4, voters: 4, max_epoch: 3, voter_changes: 2, bug }, 44_253);
 }
 
 #[test]
 fn three_replicas_three_changes_and_two_concurrent_elections() {
-    let fault = Fault::None;
-    explore(Bounds { replicas: 3, voters: 3, epochs: 3, requests: 3, fault }, 16_428);
+    let bug = InjectedBug::None;
+    explore(Bounds { replicas: 3, voters: 3, max_epoch: 3, voter_changes: 3, bug }, 16_428);
 }
 
 /// The bug in Raft's original description of single-server membership changes.
 #[test]
 fn a_leader_that_changes_voters_before_its_first_commit_is_found() {
-    let fault = Fault::ChangesBeforeItsFirstCommit;
+    let bug = InjectedBug::ChangesBeforeItsFirstCommit;
     let violated =
-        violated_invariants(Bounds { replicas: 4, voters: 4, epochs: 3, requests: 2, fault });
+        violated_invariants(Bounds { replicas: 4, voters: 4, max_epoch: 3, voter_changes: 2, bug });
     assert!(violated.contains("no committed record is lost"), "{violated:?}");
 }
 
 #[test]
 fn a_leader_that_changes_uncommitted_voters_is_found() {
-    let fault = Fault::ChangesUncommittedVoters;
+    let bug = InjectedBug::ChangesUncommittedVoters;
     let violated =
-        violated_invariants(Bounds { replicas: 4, voters: 3, epochs: 2, requests: 2, fault });
+        violated_invariants(Bounds { replicas: 4, voters: 3, max_epoch: 2, voter_changes: 2, bug });
     assert!(violated.contains("at most one uncommitted voters record"), "{violated:?}");
 }
 
-/// Kafka's leader has this fault.
+/// Kafka's leader has this bug.
 #[test]
 fn a_leader_that_ignores_its_queued_record_is_found() {
-    let fault = Fault::IgnoresQueuedRecords;
+    let bug = InjectedBug::IgnoresQueuedRecords;
     let violated =
-        violated_invariants(Bounds { replicas: 4, voters: 3, epochs: 2, requests: 2, fault });
+        violated_invariants(Bounds { replicas: 4, voters: 3, max_epoch: 2, voter_changes: 2, bug });
     assert!(violated.contains("at most one uncommitted voters record"), "{violated:?}");
 }

@@ -1,7 +1,7 @@
 //! The model of a quorum and its actions: elections, fetches, voter changes and crashes.
 
 use crate::fixtures::{REPLICAS, voter_set};
-use crate::replica::{Change, Log, Replica};
+use crate::replica::{Log, Replica, VoterChange};
 use stateright::{Model, Property};
 use std::hash::{Hash, Hasher};
 
@@ -13,21 +13,21 @@ pub(crate) struct Bounds {
     /// The number of initial voters.
     pub(crate) voters: usize,
     /// The highest epoch that an election may start. The first is epoch 1.
-    pub(crate) epochs: u8,
-    /// The number of changes that leaders accept.
-    pub(crate) requests: u8,
-    pub(crate) fault: Fault,
+    pub(crate) max_epoch: u8,
+    /// The number of voter changes that leaders accept.
+    pub(crate) voter_changes: u8,
+    pub(crate) bug: InjectedBug,
 }
 
 /// A safety rule that leaders omit, to verify that the model checker finds the violation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fault {
+pub(crate) enum InjectedBug {
     None,
     /// A leader changes voters before it has committed a record of its own epoch.
     ChangesBeforeItsFirstCommit,
     /// A leader changes voters while the latest voter set is uncommitted.
     ChangesUncommittedVoters,
-    /// A record that is queued when its change times out is no longer tracked.
+    /// The leader stops tracking a `VotersRecord` that is still queued when its change times out.
     IgnoresQueuedRecords,
 }
 
@@ -35,7 +35,7 @@ pub(crate) enum Fault {
 pub(crate) struct Quorum {
     pub(crate) replicas: Vec<Replica>,
     /// The number of accepted voter changes.
-    pub(crate) requests: u8,
+    pub(crate) voter_changes: u8,
     /// The longest log prefix that any leader has committed.
     pub(crate) committed: Log,
     /// Whether a committed record was lost.
@@ -50,10 +50,10 @@ pub(crate) enum Action {
     /// A replica fetches all records that it lacks, and the leader learns its new end offset.
     Fetch { replica: usize, leader: usize },
     /// A leader accepts a voter change. A voter to be added first catches up with the leader.
-    Change { leader: usize, change: Change },
+    VoterChange { leader: usize, change: VoterChange },
     /// A leader appends its queued `VotersRecord`.
     AppendQueued { leader: usize },
-    /// A leader's change times out.
+    /// A leader's voter change times out.
     TimeOut { leader: usize },
 }
 
@@ -86,14 +86,14 @@ impl Model for Bounds {
         vec![Quorum {
             committed: replica.log.clone(),
             replicas: vec![replica; self.replicas],
-            requests: 0,
+            voter_changes: 0,
             has_lost_commit: false,
         }]
     }
 
     fn actions(&self, state: &Quorum, actions: &mut Vec<Action>) {
         for candidate in 0..self.replicas {
-            self.elections(state, candidate, actions);
+            self.add_election_actions(state, candidate, actions);
         }
         for (leader, replica) in state.leaders() {
             let leader_state = replica.leader_state.as_ref().unwrap();
@@ -104,17 +104,18 @@ impl Model for Bounds {
             }
             let (_, voters) = replica.voters();
             for other in (0..self.replicas).filter(|&other| other != leader) {
-                // Replicas that are voters in neither log fetch too, but their progress does not
-                // count.
+                // A replica that is a voter neither in its own log nor in the leader's also
+                // fetches, but its progress does not count, so the model omits those fetches.
                 if (voters | state.replicas[other].voters().1) >> other & 1 == 1 {
                     actions.push(Action::Fetch { replica: other, leader });
                 }
             }
-            if state.requests < self.requests {
+            if state.voter_changes < self.voter_changes {
                 for id in (0..self.replicas).filter(|&id| id != leader || voters >> id & 1 == 1) {
                     let is_voter = voters >> id & 1 == 1;
-                    let change = if is_voter { Change::Remove(id) } else { Change::Add(id) };
-                    actions.push(Action::Change { leader, change });
+                    let change =
+                        if is_voter { VoterChange::Remove(id) } else { VoterChange::Add(id) };
+                    actions.push(Action::VoterChange { leader, change });
                 }
             }
         }
@@ -125,7 +126,7 @@ impl Model for Bounds {
         match action {
             Action::Elect { candidate, granting } => {
                 let epoch = next_epoch(&state, granting);
-                for id in members(granting) {
+                for id in ids_in_mask(granting) {
                     state.replicas[id].epoch = epoch;
                     state.replicas[id].leader_state = None;
                 }
@@ -138,16 +139,16 @@ impl Model for Bounds {
                     return None;
                 }
             }
-            Action::Change { leader, change } => {
-                let (Change::Add(id) | Change::Remove(id)) = change;
-                if let Change::Add(_) = change {
+            Action::VoterChange { leader, change } => {
+                let (VoterChange::Add(id) | VoterChange::Remove(id)) = change;
+                if let VoterChange::Add(_) = change {
                     // The new voter catches up, unless it is in a later epoch.
                     fetch(&mut state.replicas, id, leader);
                 }
                 if !self.change(&mut state, leader, change) {
                     return None;
                 }
-                state.requests += 1;
+                state.voter_changes += 1;
             }
             Action::AppendQueued { leader } => state.replicas[leader].append_queued(),
             Action::TimeOut { leader } => {
@@ -167,7 +168,7 @@ impl Model for Bounds {
 
 impl Bounds {
     /// Adds an `Elect` action for every minimal majority that may elect `candidate`.
-    fn elections(&self, state: &Quorum, candidate: usize, actions: &mut Vec<Action>) {
+    fn add_election_actions(&self, state: &Quorum, candidate: usize, actions: &mut Vec<Action>) {
         let replica = &state.replicas[candidate];
         let (_, voters) = replica.voters();
         if voters >> candidate & 1 == 0 {
@@ -176,33 +177,33 @@ impl Bounds {
         let majority = voter_set(voters).majority();
         for granting in 0..1_u8 << self.replicas {
             let is_minimal = granting.count_ones() as usize == majority;
-            let of_voters = granting & !voters == 0 && granting >> candidate & 1 == 1;
-            if !is_minimal || !of_voters {
+            let is_valid_subset = granting & !voters == 0 && granting >> candidate & 1 == 1;
+            if !is_minimal || !is_valid_subset {
                 continue;
             }
             let grants = |id: usize| state.replicas[id].is_no_more_up_to_date_than(&replica.log);
-            if next_epoch(state, granting) <= self.epochs && members(granting).all(grants) {
+            if next_epoch(state, granting) <= self.max_epoch && ids_in_mask(granting).all(grants) {
                 actions.push(Action::Elect { candidate, granting });
             }
         }
     }
 
-    /// Makes a leader start a change. Returns whether it does.
-    fn change(&self, state: &mut Quorum, leader: usize, change: Change) -> bool {
+    /// Makes a leader start a voter change. Returns whether the leader accepts it.
+    fn change(&self, state: &mut Quorum, leader: usize, change: VoterChange) -> bool {
         let replica = &mut state.replicas[leader];
-        match self.fault {
-            Fault::None => replica.change(change),
-            _ => replica.change_with_fault(self.fault, change, &state.committed),
+        match self.bug {
+            InjectedBug::None => replica.change(change),
+            _ => replica.change_with_bug(self.bug, change, &state.committed),
         }
     }
 }
 
 /// The first epoch in which all of `granting` can vote. A candidate in an earlier epoch retries.
 fn next_epoch(state: &Quorum, granting: u8) -> u8 {
-    members(granting).map(|id| state.replicas[id].epoch + 1).max().unwrap()
+    ids_in_mask(granting).map(|id| state.replicas[id].epoch + 1).max().unwrap()
 }
 
-fn members(bits: u8) -> impl Iterator<Item = usize> {
+fn ids_in_mask(bits: u8) -> impl Iterator<Item = usize> {
     (0..REPLICAS).filter(move |id| bits >> id & 1 == 1)
 }
 
@@ -214,7 +215,7 @@ fn members(bits: u8) -> impl Iterator<Item = usize> {
 /// it is replaced meanwhile.
 fn fetch(replicas: &mut [Replica], replica: usize, leader: usize) -> bool {
     let (epoch, log, end) =
-        (replicas[leader].epoch, replicas[leader].log.clone(), replicas[leader].end());
+        (replicas[leader].epoch, replicas[leader].log.clone(), replicas[leader].end_offset());
     let follower = &mut replicas[replica];
     if follower.epoch > epoch {
         return false;
@@ -226,7 +227,7 @@ fn fetch(replicas: &mut [Replica], replica: usize, leader: usize) -> bool {
     }
     follower.log = log;
     let is_changed = before != *follower;
-    let known = replicas[leader].known_end_offset(replica);
+    let known = replicas[leader].replica_end_offset(replica);
     replicas[leader].fetched(replica, end);
     is_changed || known != Some(end)
 }

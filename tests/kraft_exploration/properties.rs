@@ -5,14 +5,16 @@ use crate::model::{Bounds, Quorum};
 use stateright::{Expectation, Property};
 
 /// The names of the invariants.
-pub(crate) fn always() -> Vec<&'static str> {
+pub(crate) fn invariant_names() -> Vec<&'static str> {
     let always = all().into_iter().filter(|property| property.expectation == Expectation::Always);
     always.map(|property| property.name).collect()
 }
 
 pub(crate) fn all() -> Vec<Property<Bounds>> {
     vec![
-        Property::<Bounds>::always("an epoch has one leader", |_, state| one_leader(state)),
+        Property::<Bounds>::always("an epoch has one leader", |_, state| {
+            has_one_leader_per_epoch(state)
+        }),
         Property::<Bounds>::always("at most one uncommitted voters record", |_, state| {
             state.replicas.iter().all(|replica| {
                 let common = replica.log.iter().zip(&state.committed);
@@ -27,7 +29,7 @@ pub(crate) fn all() -> Vec<Property<Bounds>> {
         }),
         Property::<Bounds>::sometimes("all changes are committed", |bounds, state| {
             let changes = state.committed.iter().filter(|entry| entry.voters.is_some());
-            changes.count() == usize::from(bounds.requests) + 1
+            changes.count() == usize::from(bounds.voter_changes) + 1
         }),
         Property::<Bounds>::sometimes(
             "a later leader commits a change of an earlier one",
@@ -55,7 +57,7 @@ pub(crate) fn all() -> Vec<Property<Bounds>> {
     ]
 }
 
-fn one_leader(state: &Quorum) -> bool {
+fn has_one_leader_per_epoch(state: &Quorum) -> bool {
     let epochs: Vec<_> = state.leaders().map(|(_, replica)| replica.epoch).collect();
     (1..epochs.len()).all(|index| !epochs[..index].contains(&epochs[index]))
 }
@@ -68,14 +70,15 @@ fn majorities_overlap(state: &Quorum) -> bool {
         one == other || voter_set(one).has_overlapping_majority(&voter_set(other))
     };
     let consecutive_overlap = state.replicas.iter().all(|replica| {
-        let sets: Vec<_> = replica.log.iter().filter_map(|entry| entry.voters).collect();
-        sets.windows(2).all(|pair| overlap(pair[0], pair[1]))
+        let voter_sets: Vec<_> = replica.log.iter().filter_map(|entry| entry.voters).collect();
+        voter_sets.windows(2).all(|pair| overlap(pair[0], pair[1]))
     });
     let newest = state.leaders().max_by_key(|(_, replica)| replica.epoch);
-    let commits = newest.filter(|(_, replica)| {
+    let committed_leader = newest.filter(|(_, replica)| {
         let leader_state = replica.leader_state.as_ref().unwrap();
         leader_state.leader.high_watermark().is_some()
     });
     let committed = state.committed.iter().rev().find_map(|entry| entry.voters).unwrap();
-    consecutive_overlap && commits.is_none_or(|(_, replica)| overlap(replica.voters().1, committed))
+    consecutive_overlap
+        && committed_leader.is_none_or(|(_, replica)| overlap(replica.voters().1, committed))
 }

@@ -15,14 +15,14 @@ use kafka_coordination::kraft::voters::{KRaftVersion, SupportedVersions, VoterSe
 const NOW: Monotonic = Monotonic::from_millis(0);
 const LATER: Monotonic = Monotonic::from_millis(1 << 40);
 
-/// A `LeaderChange` record, or a `VotersRecord` with one bit per replica.
+/// A log record: a `LeaderChange` record, or a `VotersRecord` with its voter set as a bit mask.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Entry {
+pub(crate) struct LogRecord {
     pub(crate) epoch: u8,
     pub(crate) voters: Option<u8>,
 }
 
-pub(crate) type Log = Vec<Entry>;
+pub(crate) type Log = Vec<LogRecord>;
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Replica {
@@ -35,23 +35,27 @@ pub(crate) struct Replica {
 pub(crate) struct LeaderState {
     pub(crate) leader: Leader,
     pub(crate) changes: VoterChanges,
-    /// The voter set of a `VotersRecord` that is queued for the log.
+    /// The voter set of a `VotersRecord` that the leader has accepted but not yet appended.
     pub(crate) queued: Option<u8>,
 }
 
 /// A voter change request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Change {
+pub(crate) enum VoterChange {
     Add(usize),
     Remove(usize),
 }
 
 impl Replica {
     pub(crate) fn new(voters: u8) -> Self {
-        Self { log: vec![Entry { epoch: 0, voters: Some(voters) }], epoch: 0, leader_state: None }
+        Self {
+            log: vec![LogRecord { epoch: 0, voters: Some(voters) }],
+            epoch: 0,
+            leader_state: None,
+        }
     }
 
-    pub(crate) fn end(&self) -> i64 {
+    pub(crate) fn end_offset(&self) -> i64 {
         i64::try_from(self.log.len()).unwrap()
     }
 
@@ -75,7 +79,7 @@ impl Replica {
         let election = Election {
             local: voter(id),
             epoch: i32::from(epoch),
-            epoch_start_offset: self.end(),
+            epoch_start_offset: self.end_offset(),
             voters: voter_set(voters),
             kraft_version: KRaftVersion::V1,
             granting_voters: Vec::new(),
@@ -86,13 +90,13 @@ impl Replica {
             changes: VoterChanges::new(ChangeConfig::new("cluster", listener())),
             queued: None,
         }));
-        self.append(Entry { epoch, voters: None });
+        self.append(LogRecord { epoch, voters: None });
     }
 
     /// Writes a record and flushes it. Returns whether the high watermark moved.
-    fn append(&mut self, entry: Entry) -> bool {
+    fn append(&mut self, entry: LogRecord) -> bool {
         self.log.push(entry);
-        let (end, voters) = (self.end(), voter_set(self.voters().1));
+        let (end, voters) = (self.end_offset(), voter_set(self.voters().1));
         let Some(leader_state) = &mut self.leader_state else { return false };
         let appended = leader_state.leader.appended(end, &voters).unwrap();
         let flushed = leader_state.leader.flushed(end).unwrap();
@@ -109,28 +113,34 @@ impl Replica {
     }
 
     /// The log end offset of `replica`, as this leader knows it.
-    pub(crate) fn known_end_offset(&self, replica: usize) -> Option<i64> {
+    pub(crate) fn replica_end_offset(&self, replica: usize) -> Option<i64> {
         self.leader_state.as_ref()?.leader.replica(&key(replica))?.end_offset()
     }
 
     /// Reports the high watermark to `VoterChanges`.
     fn report_high_watermark(&mut self) {
         let (offset, voters) = self.voters();
-        let (set, Some(leader_state)) = (voter_set(voters), &mut self.leader_state) else { return };
-        leader_state.changes.high_watermark_moved(&mut leader_state.leader, log(&set, offset));
+        let (current_voters, Some(leader_state)) = (voter_set(voters), &mut self.leader_state)
+        else {
+            return;
+        };
+        leader_state
+            .changes
+            .high_watermark_moved(&mut leader_state.leader, log_voters(&current_voters, offset));
         while leader_state.changes.poll_effect().is_some() {}
     }
 
-    /// Starts a voter change, whose probe succeeds at once. Returns whether a record was queued.
-    pub(crate) fn change(&mut self, change: Change) -> bool {
+    /// Starts a voter change, whose `ApiVersions` request succeeds at once. Returns whether a
+    /// `VotersRecord` was queued.
+    pub(crate) fn change(&mut self, change: VoterChange) -> bool {
         let (offset, voters) = self.voters();
-        let (end, set) = (self.end(), voter_set(voters));
+        let (end, current_voters) = (self.end_offset(), voter_set(voters));
         let Some(leader_state) = &mut self.leader_state else { return false };
         let LeaderState { leader, changes, queued } = leader_state.as_mut();
-        let log = log(&set, offset);
+        let log = log_voters(&current_voters, offset);
         let request = RequestId(0);
         match change {
-            Change::Add(id) => {
+            VoterChange::Add(id) => {
                 let add = AddVoter {
                     cluster_id: None,
                     voter: key(id),
@@ -139,7 +149,7 @@ impl Replica {
                 };
                 changes.add_voter(request, &add, leader, log, NOW);
             }
-            Change::Remove(id) => {
+            VoterChange::Remove(id) => {
                 let remove = RemoveVoter { cluster_id: None, voter: key(id) };
                 changes.remove_voter(request, &remove, leader, log, NOW);
             }
@@ -170,11 +180,11 @@ impl Replica {
     pub(crate) fn append_queued(&mut self) {
         let queued = self.leader_state.as_mut().and_then(|leader_state| leader_state.queued.take());
         if let Some(voters) = queued {
-            self.append(Entry { epoch: self.epoch, voters: Some(voters) });
+            self.append(LogRecord { epoch: self.epoch, voters: Some(voters) });
         }
     }
 
-    /// The change in progress times out. Returns whether there was one.
+    /// Times out the voter change in progress. Returns whether there was such a change.
     pub(crate) fn time_out(&mut self) -> bool {
         let Some(leader_state) = &mut self.leader_state else { return false };
         let LeaderState { leader, changes, .. } = leader_state.as_mut();
@@ -187,6 +197,6 @@ impl Replica {
     }
 }
 
-pub(crate) fn log(voters: &VoterSet, offset: i64) -> LogVoters<'_> {
+pub(crate) fn log_voters(voters: &VoterSet, offset: i64) -> LogVoters<'_> {
     LogVoters { voters, offset: Some(offset), kraft_version: KRaftVersion::V1 }
 }

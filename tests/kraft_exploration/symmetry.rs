@@ -1,8 +1,9 @@
-//! One representative for all states that differ only by a permutation of the replicas.
+//! Symmetry reduction: states that differ only by a permutation of the replica ids have the same
+//! canonical encoding.
 
 use crate::fixtures::REPLICAS;
 use crate::model::Quorum;
-use crate::replica::{Entry, Replica};
+use crate::replica::{LogRecord, Replica};
 use kafka_coordination::kraft::voter_changes::PendingChange;
 use std::sync::LazyLock;
 
@@ -21,8 +22,8 @@ pub(crate) fn canonical_encoding(state: &Quorum) -> Bytes {
     let (first, rest) = signatures.split_at(voters);
     let mut permutation = Vec::with_capacity(REPLICAS);
     let mut smallest = None;
-    for first in sorted(first) {
-        for rest in sorted(rest) {
+    for first in sorting_permutations(first) {
+        for rest in sorting_permutations(rest) {
             permutation.clear();
             permutation.extend(first);
             permutation.extend(rest.iter().map(|id| voters + id));
@@ -36,7 +37,7 @@ pub(crate) fn canonical_encoding(state: &Quorum) -> Bytes {
 }
 
 /// The permutations that sort these signatures.
-fn sorted(signatures: &[Bytes]) -> impl Iterator<Item = &'static Vec<usize>> {
+fn sorting_permutations(signatures: &[Bytes]) -> impl Iterator<Item = &'static Vec<usize>> {
     let permutations = PERMUTATIONS[signatures.len()].iter();
     permutations
         .filter(|order| order.is_sorted_by(|&one, &next| signatures[one] <= signatures[next]))
@@ -58,7 +59,7 @@ fn permutations(count: usize) -> Vec<Vec<usize>> {
     found
 }
 
-/// A replica's state, independent of all replica ids.
+/// Encodes the part of a replica's state that is independent of all replica ids.
 fn signature(id: usize, replica: &Replica) -> Bytes {
     let mut out = vec![replica.epoch, u8::from(replica.leader_state.is_some())];
     for entry in &replica.log {
@@ -70,35 +71,40 @@ fn signature(id: usize, replica: &Replica) -> Bytes {
     out
 }
 
-/// The state, with replica `permutation[0]` as the first one, and so on.
+/// Encodes the state with the replicas renumbered: `permutation[0]` becomes replica 0, and so on.
 fn encode(state: &Quorum, permutation: &[usize]) -> Bytes {
     let mut new_ids = [0; REPLICAS];
     for (new_id, &id) in permutation.iter().enumerate() {
         new_ids[id] = new_id;
     }
     let mut out = Vec::with_capacity(128);
-    out.extend([state.requests, u8::from(state.has_lost_commit)]);
-    entries(&state.committed, &new_ids, &mut out);
+    out.extend([state.voter_changes, u8::from(state.has_lost_commit)]);
+    encode_log(&state.committed, &new_ids, &mut out);
     for &id in permutation {
-        replica(&state.replicas[id], permutation, &new_ids, &mut out);
+        encode_replica(&state.replicas[id], permutation, &new_ids, &mut out);
     }
     out
 }
 
-fn replica(replica: &Replica, permutation: &[usize], new_ids: &[usize; REPLICAS], out: &mut Bytes) {
+fn encode_replica(
+    replica: &Replica,
+    permutation: &[usize],
+    new_ids: &[usize; REPLICAS],
+    out: &mut Bytes,
+) {
     out.push(replica.epoch);
-    entries(&replica.log, new_ids, out);
+    encode_log(&replica.log, new_ids, out);
     let Some(leader_state) = &replica.leader_state else { return out.push(0) };
     let offset = |offset: Option<i64>| offset.map_or(0, |offset| 1 + u8::try_from(offset).unwrap());
     let is_pending = leader_state.changes.pending() == PendingChange::Yes;
     out.extend([1, u8::from(is_pending), offset(leader_state.leader.high_watermark())]);
     out.push(leader_state.queued.map_or(0, |voters| permuted(voters, new_ids)));
     for &id in permutation {
-        out.push(offset(replica.known_end_offset(id)));
+        out.push(offset(replica.replica_end_offset(id)));
     }
 }
 
-fn entries(log: &[Entry], new_ids: &[usize; REPLICAS], out: &mut Bytes) {
+fn encode_log(log: &[LogRecord], new_ids: &[usize; REPLICAS], out: &mut Bytes) {
     out.push(u8::try_from(log.len()).unwrap());
     for entry in log {
         out.extend([entry.epoch, entry.voters.map_or(0, |voters| permuted(voters, new_ids))]);

@@ -12,7 +12,7 @@ const PARTITIONS: i32 = 10_000;
 
 /// Opens `PARTITIONS` more partitions, with three replicas in sync. If broker 1 is the leader, both
 /// followers fetch each partition once.
-fn add_partitions(host: &mut Host, leader: i32, mut opened: impl FnMut(PartitionKey)) {
+fn add_partitions(host: &mut Host, leader: i32, mut on_open: impl FnMut(PartitionKey)) {
     let (manager, topic) = (&mut host.manager, TopicName::from("orders"));
     for index in 1..=PARTITIONS {
         let id = TopicIdPartition::new(ID.topic_id, index);
@@ -23,12 +23,12 @@ fn add_partitions(host: &mut Host, leader: i32, mut opened: impl FnMut(Partition
             let read = manager.follower_fetch(key, &fetch(follower, 0), host.now);
             assert_eq!(read.is_ok(), leader == 1);
         }
-        drain(manager);
-        opened(key);
+        drain_effects(manager);
+        on_open(key);
     }
 }
 
-fn drain(manager: &mut ReplicaManager) -> usize {
+fn drain_effects(manager: &mut ReplicaManager) -> usize {
     std::iter::from_fn(|| manager.poll_effect()).count()
 }
 
@@ -37,9 +37,9 @@ fn a_partition_with_three_replicas_takes_at_most_400_bytes() {
     for leader in [1, 2] {
         let mut host = Host::new(2);
         let bytes = measure(|| add_partitions(&mut host, leader, drop)).bytes_current;
-        let each = bytes / i64::from(PARTITIONS);
-        println!("leader {leader}: {each} bytes for a partition");
-        assert!(each <= 400, "{each} bytes");
+        let bytes_per_partition = bytes / i64::from(PARTITIONS);
+        println!("leader {leader}: {bytes_per_partition} bytes for a partition");
+        assert!(bytes_per_partition <= 400, "{bytes_per_partition} bytes");
     }
 }
 
@@ -57,22 +57,22 @@ fn an_idle_leader_has_no_deadline_and_a_lag_check_visits_only_partitions_with_wr
         host.manager.record_fetch_request(2, 200, host.now);
         host.manager.record_fetch_request(3, 300, host.now);
     }
-    assert_eq!(drain(&mut host.manager), 0);
+    assert_eq!(drain_effects(&mut host.manager), 0);
     assert!(!host.manager.take_checkpoint_due());
 
     host.key = keys[77];
     host.append(1, Acks::Leader);
     assert_eq!(host.manager.stats().watched_partitions, 1);
     host.advance(15_000);
-    assert_eq!(host.proposal(), None, "the followers were caught up until the write");
+    assert_eq!(host.take_alter_partition(), None, "the followers were caught up until the write");
 }
 
 #[test]
-fn a_session_revisits_a_partition_only_outside_the_isr_or_until_its_records_are_committed() {
+fn a_fetch_session_rereads_a_partition_only_outside_the_isr_or_until_its_records_are_committed() {
     let mut host = Host::new(1);
     host.apply_registration(1, (0, 0), &[1, 2]);
     assert!(host.fetch(3, 0).revisit);
-    host.respond_to_proposal(Err(ErrorCode::IneligibleReplica));
+    host.respond_to_alter_partition(Err(ErrorCode::IneligibleReplica));
     host.append(1, ACKS_ALL);
     assert!(host.fetch(2, 1).revisit, "the write still waits for follower 3");
 
@@ -97,7 +97,7 @@ fn a_replicated_write_allocates_nothing_on_the_leader() {
             host.manager.follower_fetch(host.key, &fetch, host.now).unwrap();
         }
         assert_eq!(host.partition().log().high_watermark(), end_offset);
-        drain(&mut host.manager);
+        drain_effects(&mut host.manager);
     };
     (0..10).for_each(|_| write());
     assert_eq!(measure(|| (0..1_000).for_each(|_| write())).count_total, 0);
@@ -110,9 +110,9 @@ fn a_followers_request_touches_only_the_partitions_that_changed_and_allocates_no
     add_partitions(&mut host, 2, |key| keys.push(key));
     let (manager, now, mut session) = (&mut host.manager, host.now, FetcherSession::new(1));
     let mut end_offset = 0;
-    // Runs one fetch. Returns the count of changed partitions that the manager lists, and the count
-    // that the session sends.
-    let mut round = |has_records: bool| {
+    // Runs one fetch. Returns the count of changed partitions that the replica manager lists, and
+    // the count that the fetch session sends.
+    let mut run_fetch = |has_records: bool| {
         let (fetch, partitions) = manager.begin_fetch(2, now).unwrap();
         let changed = partitions.changed().map(|it| SessionPartition {
             id: it.id.topic_id,
@@ -137,13 +137,16 @@ fn a_followers_request_touches_only_the_partitions_that_changed_and_allocates_no
             end_offset += 1;
         }
         manager.finish_fetch(fetch, error, now);
-        drain(manager);
+        drain_effects(manager);
         counts
     };
-    assert_eq!(round(true), (10_000, 10_000));
-    assert_eq!([true; 3].map(&mut round), [(1, 1); 3]);
-    let steady = measure(|| {
-        assert_eq!([true, false, false, true].map(&mut round), [(1, 1), (1, 1), (0, 0), (0, 0)]);
+    assert_eq!(run_fetch(true), (10_000, 10_000));
+    assert_eq!([true; 3].map(&mut run_fetch), [(1, 1); 3]);
+    let allocations = measure(|| {
+        assert_eq!(
+            [true, false, false, true].map(&mut run_fetch),
+            [(1, 1), (1, 1), (0, 0), (0, 0)]
+        );
     });
-    assert_eq!(steady.count_total, 0);
+    assert_eq!(allocations.count_total, 0);
 }

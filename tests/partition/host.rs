@@ -16,7 +16,7 @@ pub(crate) struct Host {
     pub(crate) key: PartitionKey,
     pub(crate) now: Monotonic,
     responses: Vec<ErrorCode>,
-    proposal: Option<AlterPartitionRequest>,
+    alter_partition: Option<AlterPartitionRequest>,
 }
 
 impl Host {
@@ -29,7 +29,7 @@ impl Host {
         let mut manager = ReplicaManager::new(config, 1, now).unwrap();
         manager.set_broker_epoch(100);
         let key = manager.open(ID, "orders".into(), log, min_isr).unwrap();
-        let mut host = Self { manager, key, now, responses: Vec::new(), proposal: None };
+        let mut host = Self { manager, key, now, responses: Vec::new(), alter_partition: None };
         (1..=3).for_each(|id| host.set_fenced(id, false));
         host
     }
@@ -82,15 +82,15 @@ impl Host {
     }
 
     /// Returns the `AlterPartition` request that was sent since the last call.
-    pub(crate) fn proposal(&mut self) -> Option<AlterPartitionRequest> {
+    pub(crate) fn take_alter_partition(&mut self) -> Option<AlterPartitionRequest> {
         self.poll();
-        self.proposal.take()
+        self.alter_partition.take()
     }
 
-    /// Delivers the controller's response to the ISR proposal: the new partition epoch, or an
-    /// error.
-    pub(crate) fn respond_to_proposal(&mut self, result: Result<i32, ErrorCode>) {
-        let request = self.proposal().unwrap();
+    /// Delivers the controller's response to the pending `AlterPartition` request: the new
+    /// partition epoch, or an error.
+    pub(crate) fn respond_to_alter_partition(&mut self, result: Result<i32, ErrorCode>) {
+        let request = self.take_alter_partition().unwrap();
         let proposal = &request.partitions[0];
         let result = result.map(|partition_epoch| AcceptedIsr {
             leader_epoch: proposal.leader_epoch,
@@ -100,11 +100,12 @@ impl Host {
         self.manager.handle_alter_partition_response(request.id, [(ID, result)], self.now);
     }
 
-    /// Accepts the pending ISR proposal as the controller would, and returns it, if there is one.
-    pub(crate) fn accept_proposal(&mut self) -> Option<AlterPartitionRequest> {
+    /// Accepts the pending `AlterPartition` request as the controller would, and returns the
+    /// request, if there is one.
+    pub(crate) fn accept_alter_partition(&mut self) -> Option<AlterPartitionRequest> {
         self.poll();
-        let request = self.proposal.clone()?;
-        self.respond_to_proposal(Ok(self.partition().partition_epoch() + 1));
+        let request = self.alter_partition.clone()?;
+        self.respond_to_alter_partition(Ok(self.partition().partition_epoch() + 1));
         Some(request)
     }
 
@@ -123,7 +124,7 @@ impl Host {
             match effect {
                 Effect::ProduceResponse { error, .. }
                 | Effect::DeleteRecordsResponse { error, .. } => self.responses.push(error),
-                Effect::AlterPartition(request) => self.proposal = Some(request),
+                Effect::AlterPartition(request) => self.alter_partition = Some(request),
                 _ => {}
             }
         }

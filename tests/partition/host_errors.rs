@@ -25,9 +25,9 @@ fn invalid_configs_logs_and_topic_names_are_rejected() {
 fn registrations_that_no_controller_writes_are_rejected() {
     let mut host = Host::new(1);
     host.apply_registration(1, (5, 5), &[1, 2]);
-    let twice = Registration { replicas: &[1, 2, 1], ..registration(1, (6, 6), &[1]) };
+    let duplicate_replica = Registration { replicas: &[1, 2, 1], ..registration(1, (6, 6), &[1]) };
     for (registration, error) in [
-        (twice, RegistrationError::DuplicateReplica(1)),
+        (duplicate_replica, RegistrationError::DuplicateReplica(1)),
         (registration(1, (6, 6), &[1, 4]), RegistrationError::IsrMemberNotReplica(4)),
         (registration(1, (6, 6), &[2]), RegistrationError::LeaderNotInIsr(1)),
         (registration(1, (4, 6), &[1]), RegistrationError::InvalidLeaderEpoch(4)),
@@ -51,8 +51,11 @@ fn registrations_report_role_changes_and_stale_leader_epochs_are_fenced() {
     let partition = manager.partition(key).unwrap();
     assert_eq!([1, 2].map(|epoch| partition.high_watermark_as_leader(epoch)), [None, Some(0)]);
 
-    let without = Registration { replicas: &[2], ..registration(2, (3, 4), &[2]) };
-    assert_eq!(manager.apply_registration(key, &without, now), Ok(Transition::Removed));
+    let without_local_replica = Registration { replicas: &[2], ..registration(2, (3, 4), &[2]) };
+    assert_eq!(
+        manager.apply_registration(key, &without_local_replica, now),
+        Ok(Transition::Removed)
+    );
     manager.open(ID, "orders".into(), LogState::default(), 1).unwrap();
     assert!(manager.partition(key).is_none(), "the old key does not match the new partition");
 }
@@ -120,19 +123,19 @@ fn a_rejected_truncation_fails_a_follower_only_if_it_has_records_without_epochs(
 }
 
 #[test]
-fn a_late_or_malformed_alter_partition_response_leaves_the_proposal_pending() {
+fn a_late_or_malformed_alter_partition_response_leaves_the_isr_change_pending() {
     let mut host = Host::new(1);
     host.apply_registration(1, (0, 0), &[1]);
     host.fetch(2, 0);
-    let first = host.proposal().unwrap().id;
+    let first = host.take_alter_partition().unwrap().id;
     host.manager.handle_alter_partition_error(first, host.now);
     host.advance(50);
-    let retry = host.proposal().unwrap().id;
+    let retry = host.take_alter_partition().unwrap().id;
 
     let rejected = Err(ErrorCode::IneligibleReplica);
     host.manager.handle_alter_partition_response(first, [(ID, rejected)], host.now);
-    let no_leader = Ok(AcceptedIsr { leader_epoch: 0, partition_epoch: 1, isr: vec![2] });
-    host.manager.handle_alter_partition_response(retry, [(ID, no_leader)], host.now);
+    let isr_without_leader = Ok(AcceptedIsr { leader_epoch: 0, partition_epoch: 1, isr: vec![2] });
+    host.manager.handle_alter_partition_response(retry, [(ID, isr_without_leader)], host.now);
     assert!(host.partition().has_pending_isr_change());
 }
 

@@ -2,9 +2,9 @@
 //!
 //! | module | subject |
 //! | --- | --- |
-//! | `repairs` | scenarios in which Kafka has a defect that the crate fixes |
+//! | `kafka_defects` | scenarios in which Kafka has a defect that the crate fixes |
 //! | `host_errors` | invalid input, late results and limits |
-//! | `layer` | what the `broker` layer adds, and its costs |
+//! | `broker_layer` | what the `broker` layer adds, and its costs |
 //! | `costs` | work per operation, allocations and memory use |
 //! | `properties` | the invariants, over random operations |
 //! | `operations` | those operations and invariants, shared with the fuzz target |
@@ -19,17 +19,17 @@
     reason = "a test program, which fails by panicking"
 )]
 
+mod broker_layer;
 mod costs;
 mod host;
 mod host_errors;
-mod layer;
+mod kafka_defects;
 #[path = "../support/metadata_log.rs"]
 #[allow(dead_code, reason = "no snapshot is loaded here")]
 mod metadata_log;
 mod operations;
 mod properties;
-mod repairs;
-#[path = "../support/replicas.rs"]
-mod replicas;
+#[path = "../support/replicating_broker.rs"]
+mod replicating_broker;
 #[path = "../support/seed.rs"]
 mod seed;

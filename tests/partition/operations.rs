@@ -26,7 +26,7 @@ use kafka_coordination::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-const LAG_MS: i64 = 1_000;
+const REPLICA_LAG_MAX_MS: i64 = 1_000;
 const ERRORS: [ErrorCode; 6] = [
     ErrorCode::IneligibleReplica,
     ErrorCode::OperationNotAttempted,
@@ -36,23 +36,23 @@ const ERRORS: [ErrorCode; 6] = [
     ErrorCode::UnknownServerError,
 ];
 
-/// Runs the operations. Returns the rare states that they have reached.
+/// Runs the operations. Returns the names of the outcomes that they have covered.
 pub(crate) fn run(bytes: &[u8]) -> BTreeSet<&'static str> {
     let mut config = ReplicationConfig::default();
-    (config.replica_lag_time_max_ms, config.replica_fetch_backoff_ms) = (LAG_MS, 100);
+    (config.replica_lag_time_max_ms, config.replica_fetch_backoff_ms) = (REPLICA_LAG_MAX_MS, 100);
     let now = Monotonic::default();
     let mut manager = ReplicaManager::new(config, 1, now).unwrap();
     for id in 1..=3 {
         manager.update_broker(id, Some(broker(false)), now);
     }
-    let mut world = World { manager, now, input: Input(bytes), model: Model::default() };
-    while !world.input.0.is_empty() {
-        world.step();
+    let mut harness = Harness { manager, now, input: Input(bytes), model: Model::default() };
+    while !harness.input.0.is_empty() {
+        harness.step();
     }
-    world.manager.close();
-    world.poll();
-    assert!(world.model.delayed.is_empty(), "PR-7: never completed");
-    world.model.reached
+    harness.manager.close();
+    harness.poll();
+    assert!(harness.model.delayed_operations.is_empty(), "PR-7: never completed");
+    harness.model.covered
 }
 
 struct Input<'a>(&'a [u8]);
@@ -70,21 +70,21 @@ impl Input<'_> {
         values[usize::from(self.below(u8::MAX)) % values.len()]
     }
 
-    /// Returns mostly `usual`, sometimes a nearby value, and rarely an extreme one.
-    fn offset(&mut self, usual: i64) -> i64 {
+    /// Returns mostly `typical`, sometimes a nearby value, and rarely an extreme one.
+    fn offset(&mut self, typical: i64) -> i64 {
         match self.below(64) {
-            0..40 => usual,
+            0..40 => typical,
             63 => self.pick(&[i64::MIN, -1, i64::MAX - 1, i64::MAX]),
-            _ => usual.saturating_add(self.pick(&[-5, -2, -1, 1, 3])),
+            _ => typical.saturating_add(self.pick(&[-5, -2, -1, 1, 3])),
         }
     }
 
-    fn epoch(&mut self, usual: i32) -> i32 {
-        i32::try_from(self.offset(usual.into()).clamp(i32::MIN.into(), i32::MAX.into())).unwrap()
+    fn epoch(&mut self, typical: i32) -> i32 {
+        i32::try_from(self.offset(typical.into()).clamp(i32::MIN.into(), i32::MAX.into())).unwrap()
     }
 }
 
-struct World<'a> {
+struct Harness<'a> {
     manager: ReplicaManager,
     now: Monotonic,
     input: Input<'a>,
@@ -95,20 +95,20 @@ struct World<'a> {
 #[derive(Default)]
 struct Model {
     requests: u64,
-    /// The latest time so far. The clock may go back from it.
+    /// The latest time so far. The simulated clock may go backwards.
     latest_time: Monotonic,
     /// Whether the last `AlterPartition` is in flight or waits for its retry.
-    is_alter_in_flight: bool,
+    is_alter_partition_in_flight: bool,
     /// The deadline of each delayed operation, and the high watermark that a write needs.
-    delayed: BTreeMap<RequestId, (Monotonic, i64)>,
-    alter: Option<AlterPartitionRequest>,
+    delayed_operations: BTreeMap<RequestId, (Monotonic, i64)>,
+    alter_partition: Option<AlterPartitionRequest>,
     fetches: BTreeMap<i32, PendingFetch>,
     list_offsets: Vec<PendingListOffsets>,
     /// When each follower last sent a fetch that was recorded, or else when the leader epoch began.
     last_fetch: BTreeMap<(PartitionKey, i32), Monotonic>,
-    /// The partitions whose proposal the current step may end.
+    /// The partitions whose pending ISR change the current step may resolve.
     resolved: Vec<TopicIdPartition>,
-    reached: BTreeSet<&'static str>,
+    covered: BTreeSet<&'static str>,
 }
 
 struct PartitionSnapshot {
@@ -118,7 +118,7 @@ struct PartitionSnapshot {
     has_proposal: bool,
 }
 
-impl World<'_> {
+impl Harness<'_> {
     fn step(&mut self) {
         let id = TopicIdPartition::new(TopicId::from_u128(7), self.input.below(2).into());
         let key = match self.manager.find(id) {
@@ -132,10 +132,10 @@ impl World<'_> {
             0..2 => self.apply_registration(key),
             2..7 => self.write(key),
             7..15 => self.serve_fetch(key),
-            15..18 => self.respond_to_alter(),
+            15..18 => self.respond_to_alter_partition(),
             18..22 => self.advance(),
             22..28 => self.fetch_from_leader(key),
-            28 => self.delete(key),
+            28 => self.delete_records(key),
             29 => {
                 let (id, is_fenced) = (self.input.pick(&[2, 3]), self.input.one_in(4));
                 self.manager.update_broker(id, Some(broker(is_fenced)), self.now);
@@ -152,8 +152,14 @@ impl World<'_> {
             let before = &before[&partition.key()];
             before.check(partition, self.model.resolved.contains(&partition.id()));
         }
-        assert_eq!(self.manager.stats().delayed_operations, self.model.delayed.len(), "PR-7");
-        if let Some(earliest) = self.model.delayed.values().map(|(deadline, _)| *deadline).min() {
+        assert_eq!(
+            self.manager.stats().delayed_operations,
+            self.model.delayed_operations.len(),
+            "PR-7"
+        );
+        if let Some(earliest) =
+            self.model.delayed_operations.values().map(|(deadline, _)| *deadline).min()
+        {
             assert!(self.manager.next_deadline().is_some_and(|next| next <= earliest), "PR-7");
         }
     }
@@ -178,9 +184,9 @@ impl World<'_> {
         {
             registration.isr = &isr;
         }
-        let state = self.state();
+        let debug_state = self.debug_state();
         match self.manager.apply_registration(key, &registration, self.now) {
-            Err(_) => assert_eq!(state, self.state(), "PR-8"),
+            Err(_) => assert_eq!(debug_state, self.debug_state(), "PR-8"),
             Ok(Transition::Leader) => {
                 self.model.last_fetch.extend([2, 3].map(|id| ((key, id), self.now)));
             }
@@ -192,7 +198,8 @@ impl World<'_> {
         let (request, timeout_ms) = self.request();
         let acks = self.input.pick(&[Acks::Leader, Acks::All { request, timeout_ms }]);
         let Ok(append) = self.manager.begin_append(key, acks, None) else { return };
-        let (state, end, is_duplicate) = (self.state(), append.base_offset(), self.input.one_in(4));
+        let (debug_state, end, is_duplicate) =
+            (self.debug_state(), append.base_offset(), self.input.one_in(4));
         let last_offset = self.input.offset(end - 2 * i64::from(is_duplicate));
         let result = if is_duplicate {
             self.manager.duplicate(append, last_offset, last_offset, self.now)
@@ -200,25 +207,27 @@ impl World<'_> {
             self.manager.appended(append, last_offset, self.now)
         };
         if result.is_err() {
-            assert_eq!(state, self.state(), "PR-8");
+            assert_eq!(debug_state, self.debug_state(), "PR-8");
         } else if acks != Acks::Leader {
             let deadline = self.now.saturating_add(timeout_ms.into());
-            self.model.delayed.insert(request, (deadline, last_offset + 1));
+            self.model.delayed_operations.insert(request, (deadline, last_offset + 1));
         }
     }
 
-    fn delete(&mut self, key: PartitionKey) {
-        let ((request, timeout_ms), state) = (self.request(), self.state());
+    fn delete_records(&mut self, key: PartitionKey) {
+        let ((request, timeout_ms), debug_state) = (self.request(), self.debug_state());
         let offset = self.input.offset(self.log(key).high_watermark() - 1);
         if self.manager.delete_records(request, key, offset, timeout_ms, self.now).is_ok() {
-            self.model.delayed.insert(request, (self.now.saturating_add(timeout_ms.into()), 0));
+            self.model
+                .delayed_operations
+                .insert(request, (self.now.saturating_add(timeout_ms.into()), 0));
         } else {
-            assert_eq!(state, self.state(), "PR-8");
+            assert_eq!(debug_state, self.debug_state(), "PR-8");
         }
     }
 
     fn serve_fetch(&mut self, key: PartitionKey) {
-        let (log, state) = (self.log(key), self.state());
+        let (log, debug_state) = (self.log(key), self.debug_state());
         let epoch = self.manager.partition(key).unwrap().leader_epoch();
         let fetch = FollowerFetch {
             replica_id: self.input.pick(&[2, 3, 2, 3, 2, 2, 1, 9]),
@@ -233,16 +242,16 @@ impl World<'_> {
                 let last = self.model.last_fetch.entry((key, fetch.replica_id)).or_insert(self.now);
                 *last = self.now.max(*last);
             }
-            _ => assert_eq!(state, self.state(), "PR-8"),
+            _ => assert_eq!(debug_state, self.debug_state(), "PR-8"),
         }
     }
 
-    fn respond_to_alter(&mut self) {
-        let Some(request) = self.model.alter.take() else { return };
+    fn respond_to_alter_partition(&mut self) {
+        let Some(request) = self.model.alter_partition.take() else { return };
         if self.input.one_in(6) {
             return self.manager.handle_alter_partition_error(request.id, self.now);
         }
-        self.model.is_alter_in_flight = false;
+        self.model.is_alter_partition_in_flight = false;
         let mut results = Vec::new();
         for proposal in &request.partitions {
             let error = self.input.one_in(3).then(|| self.input.pick(&ERRORS));
@@ -260,14 +269,17 @@ impl World<'_> {
     }
 
     fn advance(&mut self) {
-        let interval = |time: Monotonic| time.as_millis() / (LAG_MS / 2);
+        let interval = |time: Monotonic| time.as_millis() / (REPLICA_LAG_MAX_MS / 2);
         self.now = self.now.saturating_add(self.input.pick(&[10, 60, 300, 700]));
         let is_check_due = interval(self.now) > interval(self.model.latest_time);
         self.model.latest_time = self.model.latest_time.max(self.now);
         self.manager.handle_timeout(self.now);
         self.poll();
         assert!(self.manager.next_deadline().is_none_or(|next| next > self.now));
-        assert!(self.model.delayed.values().all(|(deadline, _)| *deadline > self.now), "PR-7");
+        assert!(
+            self.model.delayed_operations.values().all(|(deadline, _)| *deadline > self.now),
+            "PR-7"
+        );
         if is_check_due {
             self.manager.partitions().for_each(|partition| self.check_lag(partition));
         }
@@ -277,12 +289,13 @@ impl World<'_> {
         let (log, followers) = (partition.log(), partition.followers());
         let is_lagging = |it: &RemoteReplica| it.log_end_offset() != log.end_offset();
         let has_stopped_fetching = |it: &RemoteReplica| {
-            self.now.millis_since(self.model.last_fetch[&(partition.key(), it.id())]) > LAG_MS
+            self.now.millis_since(self.model.last_fetch[&(partition.key(), it.id())])
+                > REPLICA_LAG_MAX_MS
         };
         let has_out_of_sync_member =
             followers.iter().any(|it| it.is_in_isr() && is_lagging(it) && has_stopped_fetching(it));
         // An earlier proposal of the partition may be queued behind a request without a response.
-        let is_blocked = self.model.is_alter_in_flight;
+        let is_blocked = self.model.is_alter_partition_in_flight;
         assert!(
             !has_out_of_sync_member || is_blocked || partition.has_pending_isr_change(),
             "PR-9: no shrink"
@@ -312,7 +325,7 @@ impl World<'_> {
         let partition = self.manager.partition(key).unwrap();
         let (epoch, is_stale) =
             (partition.leader_epoch(), partition.leader_id() != Some(fetch.leader_id()));
-        let (end, state) = (self.input.offset(log.end_offset()), self.state());
+        let (end, debug_state) = (self.input.offset(log.end_offset()), self.debug_state());
         let response = FetchedPartition {
             error: if self.input.one_in(3) {
                 self.input.pick(&ERRORS[3..])
@@ -334,8 +347,8 @@ impl World<'_> {
         });
         let update = self.manager.handle_fetch_response(&fetch, key, &response, batches, now);
         if is_stale {
-            self.model.reached.insert("stale response");
-            assert!(update.is_none() && state == self.state(), "PR-8");
+            self.model.covered.insert("stale response");
+            assert!(update.is_none() && debug_state == self.debug_state(), "PR-8");
         }
         self.update_log(update);
         self.manager.finish_fetch(fetch, ErrorCode::None, now);
@@ -344,10 +357,10 @@ impl World<'_> {
     fn update_log(&mut self, update: Option<LogUpdate>) {
         let Some(update) = update else { return };
         if self.input.one_in(20) {
-            self.model.reached.insert("failure");
+            self.model.covered.insert("failure");
             return self.manager.log_update_failed(update);
         }
-        self.model.reached.insert(match update.operation() {
+        self.model.covered.insert(match update.operation() {
             LogOperation::Append { .. } => "append",
             LogOperation::Truncate { .. } => "truncation",
             LogOperation::TruncateFully { .. } => "full truncation",
@@ -360,16 +373,17 @@ impl World<'_> {
             match effect {
                 Effect::ProduceResponse { request, key, error, .. }
                 | Effect::DeleteRecordsResponse { request, key, error, .. } => {
-                    let (deadline, offset) = self.model.delayed.remove(&request).unwrap();
+                    let (deadline, offset) =
+                        self.model.delayed_operations.remove(&request).unwrap();
                     if error == ErrorCode::None {
                         let partition = self.manager.partition(key).unwrap();
                         assert!(
                             partition.is_leader() && partition.log().high_watermark() >= offset
                         );
-                        self.model.reached.insert("commit");
+                        self.model.covered.insert("commit");
                     } else if error == ErrorCode::RequestTimedOut {
                         assert!(deadline <= self.now, "PR-7: early timeout");
-                        self.model.reached.insert("timeout");
+                        self.model.covered.insert("timeout");
                     }
                 }
                 Effect::AlterPartition(request) => self.check_alter_partition(request),
@@ -396,10 +410,10 @@ impl World<'_> {
             let isr: BTreeSet<_> = partition.isr().collect();
             let expands = proposed.is_superset(&isr) && proposed.len() == isr.len() + 1;
             assert!(expands || proposed.is_subset(&isr) && proposed != isr, "PR-5");
-            self.model.reached.insert(if expands { "expand" } else { "shrink" });
+            self.model.covered.insert(if expands { "expand" } else { "shrink" });
         }
-        self.model.is_alter_in_flight = true;
-        assert!(self.model.alter.replace(request).is_none(), "PR-5");
+        self.model.is_alter_partition_in_flight = true;
+        assert!(self.model.alter_partition.replace(request).is_none(), "PR-5");
     }
 
     fn request(&mut self) -> (RequestId, i32) {
@@ -412,7 +426,7 @@ impl World<'_> {
     }
 
     /// Formats the partitions, including their private state, and the gauges, for comparison.
-    fn state(&self) -> String {
+    fn debug_state(&self) -> String {
         format!("{:?} {:?}", self.manager.partitions().collect::<Vec<_>>(), self.manager.stats())
     }
 }

@@ -17,10 +17,11 @@ proptest! {
         operations::run(&bytes);
     }
 
-    /// PR-10. The first leader reads the partition in every fetch of a follower. The second skips
-    /// it when a fetch session with change tracking would, and only records the request.
+    /// PR-10: skipping idle partitions changes no `AlterPartition` request. The first leader reads
+    /// the partition in every fetch of a follower. The second leader skips the partition while it
+    /// is unchanged, as an incremental fetch session would, and only records the request.
     #[test]
-    fn skipping_idle_partitions_changes_no_proposal(
+    fn skipping_idle_partitions_changes_no_isr_proposal(
         steps in vec((0..8_u8, 2..=3_i32, 0..12_000_i64), 0..120),
     ) {
         let mut hosts = [Host::new(1), Host::new(1)];
@@ -29,31 +30,31 @@ proptest! {
         }
         let (mut offsets, mut is_idle) = ([0; 4], [false; 4]);
         for (operation, follower, ms) in steps {
-            let [full, tracking] = &mut hosts;
+            let [reads_all, skips_idle] = &mut hosts;
             let index = follower.unsigned_abs() as usize;
-            let end = full.partition().log().end_offset();
+            let end = reads_all.partition().log().end_offset();
             match operation {
                 0 => {
-                    full.append(1, ACKS_ALL);
-                    tracking.append(1, ACKS_ALL);
+                    reads_all.append(1, ACKS_ALL);
+                    skips_idle.append(1, ACKS_ALL);
                     is_idle = [false; 4];
                 }
                 1..=3 => hosts.iter_mut().for_each(|host| host.advance(ms)),
                 _ => {
-                    full.fetch(follower, offsets[index]);
+                    reads_all.fetch(follower, offsets[index]);
                     if !is_idle[index] {
-                        let read = tracking.fetch(follower, offsets[index]);
+                        let read = skips_idle.fetch(follower, offsets[index]);
                         is_idle[index] = !read.revisit && offsets[index] == end;
                     }
                     let epoch = i64::from(follower) * 100;
-                    tracking.manager.record_fetch_request(follower, epoch, tracking.now);
+                    skips_idle.manager.record_fetch_request(follower, epoch, skips_idle.now);
                     offsets[index] = end;
                 }
             }
-            let [full, tracking] =
-                hosts.each_mut().map(|host| (host.accept_proposal(), host.responses()));
-            prop_assert_eq!(&full, &tracking);
-            if full.0.is_some() {
+            let [reads_all, skips_idle] =
+                hosts.each_mut().map(|host| (host.accept_alter_partition(), host.responses()));
+            prop_assert_eq!(&reads_all, &skips_idle);
+            if reads_all.0.is_some() {
                 is_idle = [false; 4];
             }
         }
@@ -61,14 +62,14 @@ proptest! {
 }
 
 #[test]
-fn the_random_operations_reach_the_rare_states() {
-    let mut reached = BTreeSet::new();
+fn the_random_operations_cover_every_outcome() {
+    let mut covered = BTreeSet::new();
     for seed in seeds(100) {
         let mut random = SeededRandom::new(seed);
         let bytes: Vec<u8> = (0..4_000)
             .map(|_| Random::below(&mut random, NonZeroU32::MAX).to_le_bytes()[0])
             .collect();
-        reached.extend(operations::run(&bytes));
+        covered.extend(operations::run(&bytes));
     }
     let expected = [
         "append",
@@ -81,5 +82,5 @@ fn the_random_operations_reach_the_rare_states() {
         "timeout",
         "truncation",
     ];
-    assert_eq!(reached, expected.into());
+    assert_eq!(covered, expected.into());
 }

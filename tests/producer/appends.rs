@@ -1,6 +1,7 @@
-//! Which batches are accepted, what an append stages, and appends that are superseded.
+//! Which batches are accepted, the pending producer entries of an uncommitted append, and appends
+//! that another commit supersedes.
 
-use crate::log::{AppendOutcome, Log, OUT_OF_ORDER, data, marker, transactional};
+use crate::log::{AppendOutcome, Log, OUT_OF_ORDER, data_batch, marker, transactional};
 use kafka_coordination::producer::{
     Append, FirstSequence, MarkerKind, Origin, ProducerAppendError, ProducerBatch, ProducerConfig,
     ProducerEntry, ProducerVerdict, TransactionVersion,
@@ -13,13 +14,13 @@ const ACCEPTED: AppendOutcome = AppendOutcome::Accepted;
 fn a_client_without_epoch_is_rejected() {
     let mut log = Log::without_verification();
     assert_eq!(
-        log.append_from_client(&data(1, -1, 0, 0, 0)),
+        log.append_from_client(&data_batch(1, -1, 0, 0, 0)),
         AppendOutcome::Rejected(ErrorCode::InvalidRecord)
     );
     assert_eq!(
-        log.append_as_follower(&data(1, -1, 0, 0, 0)),
+        log.append_as_follower(&data_batch(1, -1, 0, 0, 0)),
         ACCEPTED,
-        "but a log that has it can be read"
+        "a replicated batch without epoch is accepted"
     );
 }
 
@@ -27,41 +28,45 @@ fn a_client_without_epoch_is_rejected() {
 /// broker's metadata is late.
 #[test]
 fn the_first_sequence_of_an_unknown_producer_is_checked_as_configured() {
-    let strict = ProducerConfig::default().with_first_sequence(FirstSequence::ZeroInNewLog);
-    let mut log = Log::new(strict.clone());
-    assert_eq!(log.append_from_client(&data(1, 0, 17, 21, 0)), OUT_OF_ORDER);
+    let strict_config = ProducerConfig::default().with_first_sequence(FirstSequence::ZeroInNewLog);
+    let mut log = Log::new(strict_config.clone());
+    assert_eq!(log.append_from_client(&data_batch(1, 0, 17, 21, 0)), OUT_OF_ORDER);
     assert_eq!(
-        log.append_as_follower(&data(2, 0, 17, 21, 0)),
+        log.append_as_follower(&data_batch(2, 0, 17, 21, 0)),
         ACCEPTED,
         "replication is not checked"
     );
 
-    let mut log = Log::new(strict.clone());
-    assert_eq!(log.append_from_client(&data(1, 0, 0, 16, 0)), ACCEPTED);
-    assert_eq!(log.append_from_client(&data(1, 0, 17, 21, 17)), ACCEPTED);
+    let mut log = Log::new(strict_config.clone());
+    assert_eq!(log.append_from_client(&data_batch(1, 0, 0, 16, 0)), ACCEPTED);
+    assert_eq!(log.append_from_client(&data_batch(1, 0, 17, 21, 17)), ACCEPTED);
 
-    let mut log = Log::new(strict.clone());
+    let mut log = Log::new(strict_config.clone());
     assert!(log.states.truncate_fully(40).is_empty());
     assert_eq!(
-        log.append_from_client(&data(1, 0, 17, 21, 40)),
+        log.append_from_client(&data_batch(1, 0, 17, 21, 40)),
         ACCEPTED,
         "emptied by deletion of records"
     );
 
-    let mut log = Log::new(strict);
-    assert_eq!(log.append_from_client(&data(2, 0, 0, 4, 0)), ACCEPTED);
-    assert_eq!(log.append_from_client(&data(1, 0, 17, 21, 5)), ACCEPTED, "another producer wrote");
+    let mut log = Log::new(strict_config);
+    assert_eq!(log.append_from_client(&data_batch(2, 0, 0, 4, 0)), ACCEPTED);
+    assert_eq!(
+        log.append_from_client(&data_batch(1, 0, 17, 21, 5)),
+        ACCEPTED,
+        "another producer wrote"
+    );
 
     let mut log = Log::new(ProducerConfig::default());
     assert_eq!(
-        log.append_from_client(&data(1, 0, 17, 21, 0)),
+        log.append_from_client(&data_batch(1, 0, 17, 21, 0)),
         ACCEPTED,
         "the default is as in Kafka"
     );
 
     let mut log = Log::new(ProducerConfig::default().with_first_sequence(FirstSequence::Zero));
     assert!(log.states.truncate_fully(40).is_empty());
-    assert_eq!(log.append_from_client(&data(1, 0, 17, 21, 40)), OUT_OF_ORDER);
+    assert_eq!(log.append_from_client(&data_batch(1, 0, 17, 21, 40)), OUT_OF_ORDER);
 }
 
 #[test]
@@ -77,7 +82,8 @@ fn invalid_batch_offsets_are_rejected() {
         (i64::MAX, i64::MIN),
     ] {
         for producer in [-1, 1] {
-            let batch = ProducerBatch { base_offset, last_offset, ..data(producer, 0, 0, 0, 0) };
+            let batch =
+                ProducerBatch { base_offset, last_offset, ..data_batch(producer, 0, 0, 0, 0) };
             for origin in [Origin::Client, Origin::Replication] {
                 let append_outcome = log.append(origin, None, &batch);
                 assert_eq!(
@@ -88,8 +94,9 @@ fn invalid_batch_offsets_are_rejected() {
             }
         }
     }
-    let longest = ProducerBatch { last_offset: i64::from(i32::MAX), ..data(1, 0, 0, 0, 0) };
-    assert_eq!(log.append_from_client(&longest), ACCEPTED);
+    let largest_batch =
+        ProducerBatch { last_offset: i64::from(i32::MAX), ..data_batch(1, 0, 0, 0, 0) };
+    assert_eq!(log.append_from_client(&largest_batch), ACCEPTED);
 }
 
 #[test]
@@ -98,13 +105,13 @@ fn a_superseded_append_is_rejected() {
     let now = Timestamp::from_millis(0);
     let mut first = log.states.begin(Origin::Client);
     let mut second = log.states.begin(Origin::Client);
-    assert_eq!(log.states.push(&mut first, &data(1, 0, 0, 0, 0)), Ok(ProducerVerdict::New));
-    assert_eq!(log.states.push(&mut second, &data(1, 0, 0, 0, 0)), Ok(ProducerVerdict::New));
+    assert_eq!(log.states.push(&mut first, &data_batch(1, 0, 0, 0, 0)), Ok(ProducerVerdict::New));
+    assert_eq!(log.states.push(&mut second, &data_batch(1, 0, 0, 0, 0)), Ok(ProducerVerdict::New));
     assert!(log.states.is_current(&first));
     log.states.commit(first, now).unwrap();
     assert!(!log.states.is_current(&second));
     let before = log.states.export();
-    let pushed = log.states.push(&mut second, &data(1, 0, 1, 1, 1));
+    let pushed = log.states.push(&mut second, &data_batch(1, 0, 1, 1, 1));
     assert_eq!(pushed, Err(ProducerAppendError::Superseded));
     assert!(log.states.commit(second, now).is_err());
     assert_eq!(log.states.export(), before);
@@ -114,43 +121,47 @@ fn a_superseded_append_is_rejected() {
 fn an_append_of_another_partition_is_rejected() {
     let (mut one, mut other) = (Log::with_max_producers(8), Log::with_max_producers(8));
     let now = Timestamp::from_millis(0);
-    assert_eq!(one.append_from_client(&data(1, 0, 0, 0, 0)), ACCEPTED);
-    assert_eq!(other.append_from_client(&data(2, 0, 0, 0, 0)), ACCEPTED);
+    assert_eq!(one.append_from_client(&data_batch(1, 0, 0, 0, 0)), ACCEPTED);
+    assert_eq!(other.append_from_client(&data_batch(2, 0, 0, 0, 0)), ACCEPTED);
     let mut append = one.states.begin(Origin::Client);
-    assert_eq!(one.states.push(&mut append, &data(1, 0, 1, 1, 1)), Ok(ProducerVerdict::New));
+    assert_eq!(one.states.push(&mut append, &data_batch(1, 0, 1, 1, 1)), Ok(ProducerVerdict::New));
     assert!(other.states.commit(append, now).is_err());
-    assert_eq!(other.ids(), [2]);
+    assert_eq!(other.producer_ids(), [2]);
 }
 
-fn staged(log: &Log, append: &Append) -> Vec<(i64, ProducerEntry)> {
+fn pending_entries(log: &Log, append: &Append) -> Vec<(i64, ProducerEntry)> {
     log.states.staged(append).collect()
 }
 
-/// A broker may store the staged entries together with the batches, before the commit.
+/// A broker may store the pending entries (`staged`) together with the batches, before the commit.
 #[test]
-fn staged_entries_equal_the_state_after_the_commit() {
+fn pending_entries_equal_the_state_after_the_commit() {
     let mut log = Log::without_verification();
-    assert_eq!(log.append_from_client(&data(1, 0, 0, 4, 0)), ACCEPTED);
+    assert_eq!(log.append_from_client(&data_batch(1, 0, 0, 4, 0)), ACCEPTED);
     let now = Timestamp::from_millis(0);
     for batches in [
-        vec![data(1, 0, 5, 9, 5)],
-        vec![data(2, 3, 7, 7, 10)],
-        vec![transactional(data(1, 0, 10, 10, 11)), data(4, 0, 0, 0, 12), data(2, 3, 8, 8, 13)],
+        vec![data_batch(1, 0, 5, 9, 5)],
+        vec![data_batch(2, 3, 7, 7, 10)],
+        vec![
+            transactional(data_batch(1, 0, 10, 10, 11)),
+            data_batch(4, 0, 0, 0, 12),
+            data_batch(2, 3, 8, 8, 13),
+        ],
         vec![marker(1, 1, MarkerKind::Commit, 0, 14)],
     ] {
         let mut append = log.states.begin(Origin::Replication);
-        assert_eq!(staged(&log, &append), []);
+        assert_eq!(pending_entries(&log, &append), []);
         for batch in &batches {
             assert_eq!(log.states.push(&mut append, batch), Ok(ProducerVerdict::New));
         }
-        let stored = staged(&log, &append);
+        let stored = pending_entries(&log, &append);
         assert_eq!(stored.len(), batches.len());
-        let late = log.states.begin(Origin::Client);
+        let superseded_append = log.states.begin(Origin::Client);
         log.states.commit(append, now).unwrap();
         for (id, entry) in stored {
             assert_eq!(log.states.producer(id), Some(&entry));
         }
-        assert_eq!(staged(&log, &late), [], "superseded");
+        assert_eq!(pending_entries(&log, &superseded_append), [], "superseded");
     }
 }
 
@@ -159,13 +170,13 @@ fn an_append_that_borrows_the_state_commits_infallibly() {
     let mut log = Log::without_verification();
     let now = Timestamp::from_millis(0);
     let mut append = log.states.append(Origin::Client);
-    assert_eq!(append.push(&data(1, 0, 0, 4, 0)), Ok(ProducerVerdict::New));
-    assert_eq!(append.push(&transactional(data(2, 0, 0, 4, 5))), Ok(ProducerVerdict::New));
-    let gap = append.push(&data(1, 0, 9, 9, 10));
+    assert_eq!(append.push(&data_batch(1, 0, 0, 4, 0)), Ok(ProducerVerdict::New));
+    assert_eq!(append.push(&transactional(data_batch(2, 0, 0, 4, 5))), Ok(ProducerVerdict::New));
+    let gap = append.push(&data_batch(1, 0, 9, 9, 10));
     assert!(matches!(gap, Err(ProducerAppendError::OutOfOrder { last_sequence: 4, .. })));
     assert_eq!(append.staged().count(), 2);
     append.commit(now);
-    assert_eq!(log.ids(), [1, 2]);
+    assert_eq!(log.producer_ids(), [1, 2]);
 
     let append = log.states.append(Origin::Coordinator);
     let mut append = append.with_transaction_version(TransactionVersion::V2);

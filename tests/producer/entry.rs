@@ -1,6 +1,6 @@
 //! A single `ProducerEntry`, for brokers with their own storage: its validation and its encoding.
 
-use crate::log::{data, marker, transactional};
+use crate::log::{data_batch, marker, transactional};
 use kafka_coordination::Timestamp;
 use kafka_coordination::producer::{
     CachedBatch, Circumstances, CompletedTransaction, MarkerKind, Origin, ProducerAppendError,
@@ -8,14 +8,14 @@ use kafka_coordination::producer::{
     Verify, judge,
 };
 
-const CLIENT: Circumstances<'_> =
+const CLIENT_APPEND: Circumstances<'_> =
     Circumstances { verify: Verify::Off, ..Circumstances::new(Origin::Client) };
 
 #[test]
 fn a_standalone_entry_validates_and_applies_batches() {
     let mut entry = ProducerEntry::UNKNOWN;
-    let first = data(1, 0, 0, 4, 100);
-    assert_eq!(judge(&entry, &first, &CLIENT), Ok(ProducerVerdict::New));
+    let first = data_batch(1, 0, 0, 4, 100);
+    assert_eq!(judge(&entry, &first, &CLIENT_APPEND), Ok(ProducerVerdict::New));
     assert_eq!(entry.apply(&first), TransactionChange::Unchanged);
 
     // Rebuild the entry as if from five columns of a table.
@@ -26,28 +26,33 @@ fn a_standalone_entry_validates_and_applies_batches() {
         entry.current_transaction(),
         entry.window().iter().collect(),
     );
-    let retry = judge(&entry, &data(1, 0, 0, 4, 105), &CLIENT);
-    assert!(matches!(retry, Ok(ProducerVerdict::Duplicate(known)) if known.first_offset() == 100));
-    let gap = judge(&entry, &data(1, 0, 6, 6, 105), &CLIENT);
+    let retry = judge(&entry, &data_batch(1, 0, 0, 4, 105), &CLIENT_APPEND);
+    assert!(
+        matches!(retry, Ok(ProducerVerdict::Duplicate(cached)) if cached.first_offset() == 100)
+    );
+    let gap = judge(&entry, &data_batch(1, 0, 6, 6, 105), &CLIENT_APPEND);
     let error =
         ProducerAppendError::OutOfOrder { producer_id: 1, base_sequence: 6, last_sequence: 4 };
     assert_eq!(gap, Err(error));
 
-    let next = transactional(data(1, 0, 5, 5, 105));
-    assert_eq!(judge(&entry, &next, &CLIENT), Ok(ProducerVerdict::New));
+    let next = transactional(data_batch(1, 0, 5, 5, 105));
+    assert_eq!(judge(&entry, &next, &CLIENT_APPEND), Ok(ProducerVerdict::New));
     assert_eq!(entry.apply(&next), TransactionChange::Started);
-    let end = marker(1, 1, MarkerKind::Abort, 3, 106);
+    let abort_marker = marker(1, 1, MarkerKind::Abort, 3, 106);
     let version = Some(TransactionVersion::V2);
-    let coordinator =
-        Circumstances { origin: Origin::Coordinator, transaction_version: version, ..CLIENT };
-    assert_eq!(judge(&entry, &end, &coordinator), Ok(ProducerVerdict::New));
+    let coordinator = Circumstances {
+        origin: Origin::Coordinator,
+        transaction_version: version,
+        ..CLIENT_APPEND
+    };
+    assert_eq!(judge(&entry, &abort_marker, &coordinator), Ok(ProducerVerdict::New));
     let completed = CompletedTransaction {
         producer_id: 1,
         first_offset: 105,
         last_offset: 106,
         is_aborted: true,
     };
-    assert_eq!(entry.apply(&end), TransactionChange::Completed(completed));
+    assert_eq!(entry.apply(&abort_marker), TransactionChange::Completed(completed));
     assert_eq!((entry.epoch(), entry.window().len()), (1, 0));
 }
 
@@ -73,11 +78,11 @@ fn populated_entry() -> ProducerEntry {
 /// These bytes must not change: a release has to read what earlier releases wrote.
 #[test]
 fn the_encoding_of_an_entry_is_stable() {
-    const FULL: &str = "010e06c8a1abfef96294c8afa0250a1280c8afa025ecffffff0fc701120000f40300e00d00ab02fe\
+    const POPULATED_ENTRY_HEX: &str = "010e06c8a1abfef96294c8afa0250a1280c8afa025ecffffff0fc701120000f40300e00d00ab02fe\
         ffffff0ff6a9d0dfcaffffffff0115b8ded481869dffffff0100ffffffffffffffffff0100feffff\
         ffffffffffff01";
-    let byte = |at| u8::from_str_radix(&FULL[at..at + 2], 16).unwrap();
-    let bytes: Vec<_> = (0..FULL.len()).step_by(2).map(byte).collect();
+    let byte = |index| u8::from_str_radix(&POPULATED_ENTRY_HEX[index..index + 2], 16).unwrap();
+    let bytes: Vec<_> = (0..POPULATED_ENTRY_HEX.len()).step_by(2).map(byte).collect();
     assert_eq!(populated_entry().to_bytes(), bytes);
     assert_eq!(ProducerEntry::UNKNOWN.to_bytes(), [1, 1, 1, 1, 1, 0]);
 }
@@ -87,14 +92,20 @@ fn an_entry_round_trips_and_malformed_bytes_are_rejected() {
     let bytes = populated_entry().to_bytes();
     assert_eq!(ProducerEntry::from_bytes(&bytes), Ok(populated_entry()));
     for length in 0..bytes.len() {
-        let cut = ProducerEntry::from_bytes(&bytes[..length]);
-        assert!(matches!(cut, Err(ProducerEntryError::Truncated { .. })), "{length}: {cut:?}");
+        let truncated = ProducerEntry::from_bytes(&bytes[..length]);
+        assert!(
+            matches!(truncated, Err(ProducerEntryError::Truncated { .. })),
+            "{length}: {truncated:?}"
+        );
     }
-    let longer = [&bytes[..], &[0]].concat();
+    let with_trailing_byte = [&bytes[..], &[0]].concat();
     let error = ProducerEntryError::Trailing { count: 1 };
-    assert_eq!(ProducerEntry::from_bytes(&longer), Err(error));
-    let later = [&[2], &bytes[1..]].concat();
-    assert_eq!(ProducerEntry::from_bytes(&later), Err(ProducerEntryError::Version { version: 2 }));
+    assert_eq!(ProducerEntry::from_bytes(&with_trailing_byte), Err(error));
+    let unknown_version = [&[2], &bytes[1..]].concat();
+    assert_eq!(
+        ProducerEntry::from_bytes(&unknown_version),
+        Err(ProducerEntryError::Version { version: 2 })
+    );
     // Version, epoch, coordinator epoch, timestamp, transaction, number of batches; then batches.
     for (bytes, field, value) in [
         (&[1, 3, 1, 1, 1, 0][..], "epoch", -2),

@@ -1,6 +1,6 @@
 //! Expiration and eviction of producers.
 
-use crate::log::{AppendOutcome, Log, data, marker, transactional, with_timestamp};
+use crate::log::{AppendOutcome, Log, data_batch, marker, transactional, with_timestamp};
 use core::time::Duration;
 use kafka_coordination::producer::{
     ExpiryTime, MarkerKind, Origin, ProducerAppendError, ProducerConfig, ProducerVerdict,
@@ -20,13 +20,20 @@ fn at_the_limit_the_producers_that_expire_first_are_evicted() {
     for producer in 0..32 {
         let timestamp = 1_000 - producer;
         assert_eq!(
-            log.append_from_client(&with_timestamp(data(producer, 0, 0, 0, producer), timestamp)),
+            log.append_from_client(&with_timestamp(
+                data_batch(producer, 0, 0, 0, producer),
+                timestamp
+            )),
             ACCEPTED
         );
     }
-    assert_eq!(log.append_from_client(&with_timestamp(data(100, 0, 0, 0, 40), 0)), ACCEPTED);
+    assert_eq!(log.append_from_client(&with_timestamp(data_batch(100, 0, 0, 0, 40), 0)), ACCEPTED);
     let expected: Vec<_> = (0..30).chain([100]).collect();
-    assert_eq!(log.ids(), expected, "one in sixteen of 32: the two with the oldest timestamps");
+    assert_eq!(
+        log.producer_ids(),
+        expected,
+        "a sixteenth of the 32 producers is evicted: the two oldest"
+    );
 }
 
 #[test]
@@ -34,54 +41,55 @@ fn with_equal_timestamps_the_lower_producer_ids_are_evicted() {
     let mut log = Log::with_max_producers(4);
     for producer in [3, 1, 2, 4, 5, 6] {
         assert_eq!(
-            log.append_from_client(&data(producer, 0, 0, 0, producer * 10)),
+            log.append_from_client(&data_batch(producer, 0, 0, 0, producer * 10)),
             ACCEPTED,
             "{producer}"
         );
         log.states.set_map_end_offset(0);
     }
-    assert_eq!(log.ids(), [3, 4, 5, 6]);
+    assert_eq!(log.producer_ids(), [3, 4, 5, 6]);
 }
 
 #[test]
 fn a_producer_with_an_open_transaction_is_never_evicted() {
     let mut log = Log::with_max_producers(2);
-    assert_eq!(log.append_from_client(&transactional(data(1, 0, 0, 0, 0))), ACCEPTED);
-    assert_eq!(log.append_from_client(&data(2, 0, 0, 0, 1)), ACCEPTED);
-    assert_eq!(log.append_from_client(&transactional(data(3, 0, 0, 0, 2))), ACCEPTED);
-    assert_eq!(log.ids(), [1, 3]);
+    assert_eq!(log.append_from_client(&transactional(data_batch(1, 0, 0, 0, 0))), ACCEPTED);
+    assert_eq!(log.append_from_client(&data_batch(2, 0, 0, 0, 1)), ACCEPTED);
+    assert_eq!(log.append_from_client(&transactional(data_batch(3, 0, 0, 0, 2))), ACCEPTED);
+    assert_eq!(log.producer_ids(), [1, 3]);
     let rejected = AppendOutcome::Rejected(ErrorCode::NotEnoughReplicas);
-    assert_eq!(log.append_from_client(&data(4, 0, 0, 0, 3)), rejected);
+    assert_eq!(log.append_from_client(&data_batch(4, 0, 0, 0, 3)), rejected);
     assert_eq!(
-        log.append_as_follower(&data(4, 0, 0, 0, 3)),
+        log.append_as_follower(&data_batch(4, 0, 0, 0, 3)),
         ACCEPTED,
         "replication ignores the limit"
     );
-    assert_eq!(log.ids(), [1, 3, 4]);
-    let end = marker(1, 0, MarkerKind::Commit, 0, 4);
-    assert_eq!(log.marker(TransactionVersion::V0, &end), ACCEPTED);
-    log.confirm();
-    assert_eq!(log.append_from_client(&data(5, 0, 0, 0, 5)), ACCEPTED);
-    assert_eq!(log.ids(), [3, 5], "1 and 4 are evicted");
+    assert_eq!(log.producer_ids(), [1, 3, 4]);
+    let commit_marker = marker(1, 0, MarkerKind::Commit, 0, 4);
+    assert_eq!(log.append_marker(TransactionVersion::V0, &commit_marker), ACCEPTED);
+    log.complete_transactions();
+    assert_eq!(log.append_from_client(&data_batch(5, 0, 0, 0, 5)), ACCEPTED);
+    assert_eq!(log.producer_ids(), [3, 5], "1 and 4 are evicted");
 }
 
 #[test]
 fn an_append_of_several_batches_respects_the_producer_limit() {
     let mut log = Log::with_max_producers(2);
-    assert_eq!(log.append_from_client(&data(1, 0, 0, 0, 0)), ACCEPTED);
-    assert_eq!(log.append_from_client(&data(2, 0, 0, 0, 1)), ACCEPTED);
+    assert_eq!(log.append_from_client(&data_batch(1, 0, 0, 0, 0)), ACCEPTED);
+    assert_eq!(log.append_from_client(&data_batch(2, 0, 0, 0, 1)), ACCEPTED);
     let append = log.states.begin(Origin::Coordinator);
     let mut append = append.with_transaction_version(TransactionVersion::V0);
-    let start = |producer, offset| transactional(data(producer, 0, 1, 1, offset));
-    assert_eq!(log.states.push(&mut append, &start(1, 2)), Ok(ProducerVerdict::New));
-    assert_eq!(log.states.push(&mut append, &start(2, 3)), Ok(ProducerVerdict::New));
-    let full = Err(ProducerAppendError::TooManyProducers { producers: 2, max: 2 });
-    assert_eq!(log.states.push(&mut append, &data(3, 0, 0, 0, 4)), full);
-    let end = marker(2, 0, MarkerKind::Commit, 0, 4);
-    assert_eq!(log.states.push(&mut append, &end), Ok(ProducerVerdict::New));
-    assert_eq!(log.states.push(&mut append, &data(3, 0, 0, 0, 5)), Ok(ProducerVerdict::New));
+    let transactional_batch =
+        |producer, offset| transactional(data_batch(producer, 0, 1, 1, offset));
+    assert_eq!(log.states.push(&mut append, &transactional_batch(1, 2)), Ok(ProducerVerdict::New));
+    assert_eq!(log.states.push(&mut append, &transactional_batch(2, 3)), Ok(ProducerVerdict::New));
+    let limit_error = Err(ProducerAppendError::TooManyProducers { producers: 2, max: 2 });
+    assert_eq!(log.states.push(&mut append, &data_batch(3, 0, 0, 0, 4)), limit_error);
+    let commit_marker = marker(2, 0, MarkerKind::Commit, 0, 4);
+    assert_eq!(log.states.push(&mut append, &commit_marker), Ok(ProducerVerdict::New));
+    assert_eq!(log.states.push(&mut append, &data_batch(3, 0, 0, 0, 5)), Ok(ProducerVerdict::New));
     log.states.commit(append, Timestamp::from_millis(0)).unwrap();
-    assert_eq!(log.ids(), [1, 3], "2 is evicted, and 1 has an open transaction");
+    assert_eq!(log.producer_ids(), [1, 3], "2 is evicted, and 1 has an open transaction");
 }
 
 #[test]
@@ -100,7 +108,7 @@ fn expiration_uses_the_record_timestamp_or_the_append_time() {
         let mut log = Log::new(expiring_after(1000));
         log.now = 50_000;
         assert_eq!(
-            log.append_from_client(&with_timestamp(data(1, 0, 0, 0, 0), timestamp)),
+            log.append_from_client(&with_timestamp(data_batch(1, 0, 0, 0, 0), timestamp)),
             ACCEPTED
         );
         assert_eq!(log.expire(50_000) == 0, is_kept, "timestamp {timestamp}");
@@ -108,7 +116,7 @@ fn expiration_uses_the_record_timestamp_or_the_append_time() {
         let mut log = Log::new(expiring_after(1000).with_expiry_time(ExpiryTime::Append));
         log.now = 50_000;
         assert_eq!(
-            log.append_from_client(&with_timestamp(data(1, 0, 0, 0, 0), timestamp)),
+            log.append_from_client(&with_timestamp(data_batch(1, 0, 0, 0, 0), timestamp)),
             ACCEPTED
         );
         assert_eq!(log.expire(50_999), 0, "timestamp {timestamp}");
@@ -120,13 +128,13 @@ fn expiration_uses_the_record_timestamp_or_the_append_time() {
 fn producers_may_be_kept_for_longer_than_kafkas_config_allows() {
     const DAY: i64 = 86_400_000;
     let days = |days: u64| Duration::from_secs(days * 86_400);
-    for (expiration, last) in [(days(60), 60 * DAY), (Duration::ZERO, 0)] {
+    for (expiration, expiry_ms) in [(days(60), 60 * DAY), (Duration::ZERO, 0)] {
         let mut log = Log::new(ProducerConfig::default().with_expiration(expiration));
-        assert_eq!(log.append_from_client(&data(1, 0, 0, 0, 0)), ACCEPTED);
-        assert_eq!((log.expire(last - 1), log.expire(last)), (0, 1), "{expiration:?}");
+        assert_eq!(log.append_from_client(&data_batch(1, 0, 0, 0, 0)), ACCEPTED);
+        assert_eq!((log.expire(expiry_ms - 1), log.expire(expiry_ms)), (0, 1), "{expiration:?}");
     }
     let mut log = Log::new(ProducerConfig::default().with_expiration(Duration::MAX));
-    assert_eq!(log.append_from_client(&data(1, 0, 0, 0, 0)), ACCEPTED);
+    assert_eq!(log.append_from_client(&data_batch(1, 0, 0, 0, 0)), ACCEPTED);
     assert_eq!(log.expire(i64::MAX - 1), 0);
 }
 
@@ -141,27 +149,27 @@ fn removed_producers_are_reported_whatever_removed_them() {
     let config = expiring_after(1_000).with_producers_max(3).unwrap().with_forgotten_named(true);
     let mut log = Log::new(config);
     for producer in 0..3 {
-        let batch = with_timestamp(data(producer, 0, 0, 0, producer), producer);
+        let batch = with_timestamp(data_batch(producer, 0, 0, 0, producer), producer);
         assert_eq!(log.append_from_client(&batch), ACCEPTED);
     }
     assert!(removed_ids(&mut log).is_empty());
-    assert_eq!(log.append_from_client(&with_timestamp(data(3, 0, 0, 0, 3), 3)), ACCEPTED);
+    assert_eq!(log.append_from_client(&with_timestamp(data_batch(3, 0, 0, 0, 3), 3)), ACCEPTED);
     assert_eq!(removed_ids(&mut log), [0], "evicted at the limit");
     assert_eq!(log.expire(1_001), 1);
     assert_eq!(log.expire(1_002), 1);
-    assert_eq!(log.append_from_client(&with_timestamp(data(1, 0, 5, 5, 4), 5_000)), ACCEPTED);
-    assert_eq!(removed_ids(&mut log), [2], "expired; 1 has written since");
+    assert_eq!(log.append_from_client(&with_timestamp(data_batch(1, 0, 5, 5, 4), 5_000)), ACCEPTED);
+    assert_eq!(removed_ids(&mut log), [2], "producer 2 expired; producer 1 has written again");
 
-    let known = SnapshotEntry::new(3, log.states.producer(3).unwrap());
-    let overdue = SnapshotEntry { producer_id: 8, ..known };
-    let fresh = SnapshotEntry { producer_id: 3, timestamp: 5_000, ..known };
+    let existing = SnapshotEntry::new(3, log.states.producer(3).unwrap());
+    let expired = SnapshotEntry { producer_id: 8, ..existing };
+    let unexpired = SnapshotEntry { producer_id: 3, timestamp: 5_000, ..existing };
     let now = Timestamp::from_millis(5_000);
-    assert_eq!(log.states.load_snapshot(5, [fresh, overdue], now), Ok(1));
-    assert_eq!(removed_ids(&mut log), [1, 8], "a snapshot without 1, and with 8 too old");
+    assert_eq!(log.states.load_snapshot(5, [unexpired, expired], now), Ok(1));
+    assert_eq!(removed_ids(&mut log), [1, 8], "the snapshot lacks producer 1, and 8 has expired");
     assert!(log.states.truncate_fully(0).is_empty());
     assert_eq!(removed_ids(&mut log), [3], "truncation");
 
     let mut log = Log::new(expiring_after(0));
-    assert_eq!(log.append_from_client(&data(1, 0, 0, 0, 0)), ACCEPTED);
+    assert_eq!(log.append_from_client(&data_batch(1, 0, 0, 0, 0)), ACCEPTED);
     assert_eq!((log.expire(0), removed_ids(&mut log)), (1, vec![]), "not reported by default");
 }

@@ -1,6 +1,6 @@
 //! Exported and imported states: each broken invariant is reported.
 
-use crate::log::{AppendOutcome, Log, data, marker, transactional};
+use crate::log::{AppendOutcome, Log, data_batch, marker, transactional};
 use kafka_coordination::Timestamp;
 #[cfg(feature = "serde")]
 use kafka_coordination::producer::Position;
@@ -13,22 +13,22 @@ use kafka_coordination::producer::{
 fn populated_state() -> ExportedProducers {
     let mut log = Log::new(ProducerConfig::default().with_verification(Verify::Off));
     assert_eq!(
-        log.append_from_client(&transactional(data(1, 0, 0, 4, 0))),
+        log.append_from_client(&transactional(data_batch(1, 0, 0, 4, 0))),
         AppendOutcome::Accepted
     );
     assert_eq!(
-        log.append_from_client(&transactional(data(2, 0, 0, 4, 5))),
+        log.append_from_client(&transactional(data_batch(2, 0, 0, 4, 5))),
         AppendOutcome::Accepted
     );
     assert_eq!(
-        log.append_from_client(&transactional(data(3, 0, 0, 4, 10))),
+        log.append_from_client(&transactional(data_batch(3, 0, 0, 4, 10))),
         AppendOutcome::Accepted
     );
-    let end = |producer, offset| marker(producer, 0, MarkerKind::Abort, 0, offset);
-    assert_eq!(log.append_as_follower(&end(2, 15)), AppendOutcome::Accepted);
-    log.confirm();
-    assert_eq!(log.append_as_follower(&end(3, 16)), AppendOutcome::Accepted);
-    log.verify(7, 0, 0, EpochBump::Supported);
+    let abort_marker = |producer, offset| marker(producer, 0, MarkerKind::Abort, 0, offset);
+    assert_eq!(log.append_as_follower(&abort_marker(2, 15)), AppendOutcome::Accepted);
+    log.complete_transactions();
+    assert_eq!(log.append_as_follower(&abort_marker(3, 16)), AppendOutcome::Accepted);
+    log.start_verification(7, 0, 0, EpochBump::Supported);
     log.states.snapshot_written(12);
     log.states.export()
 }
@@ -56,18 +56,24 @@ fn an_inconsistent_state_is_not_imported() {
         change(&mut state);
         import(&state).unwrap_err()
     };
-    let twice = import_error(|it| it.producers.push(it.producers[0]));
-    assert_eq!(twice, ProducerStateError::DuplicateProducer { producer_id: 1 });
-    let negative = import_error(|it| it.producers[0].producer_id = -1);
-    assert_eq!(negative, ProducerStateError::Producer { producer_id: -1, epoch: 0 });
+    let duplicate_producer = import_error(|it| it.producers.push(it.producers[0]));
+    assert_eq!(duplicate_producer, ProducerStateError::DuplicateProducer { producer_id: 1 });
+    let negative_producer_id = import_error(|it| it.producers[0].producer_id = -1);
+    assert_eq!(negative_producer_id, ProducerStateError::Producer { producer_id: -1, epoch: 0 });
     let not_ongoing = import_error(|it| it.ongoing.truncate(1));
     assert_eq!(not_ongoing, ProducerStateError::Transaction { producer_id: 3, first_offset: 10 });
-    let unowned = import_error(|it| it.unconfirmed.clear());
-    assert_eq!(unowned, ProducerStateError::Transaction { producer_id: 3, first_offset: 10 });
+    let without_producer = import_error(|it| it.unconfirmed.clear());
+    assert_eq!(
+        without_producer,
+        ProducerStateError::Transaction { producer_id: 3, first_offset: 10 }
+    );
     let wrong_producer = import_error(|it| it.ongoing[0].producer_id = 2);
     assert_eq!(wrong_producer, ProducerStateError::Transaction { producer_id: 1, first_offset: 0 });
-    let shared = import_error(|it| it.unreplicated[0].first_offset = 0);
-    assert_eq!(shared, ProducerStateError::Transaction { producer_id: 2, first_offset: 0 });
+    let same_first_offset = import_error(|it| it.unreplicated[0].first_offset = 0);
+    assert_eq!(
+        same_first_offset,
+        ProducerStateError::Transaction { producer_id: 2, first_offset: 0 }
+    );
     let negative_marker_offset = import_error(|it| it.unreplicated[0].last_offset = -1);
     assert_eq!(
         negative_marker_offset,
@@ -75,23 +81,27 @@ fn an_inconsistent_state_is_not_imported() {
     );
     let unissued_guard = import_error(|it| it.next_guard = it.verifications[0].1.guard());
     assert_eq!(unissued_guard, ProducerStateError::Verification { producer_id: 7, guard: 1 });
-    let doubled = import_error(|it| it.verifications.push(it.verifications[0]));
-    assert_eq!(doubled, ProducerStateError::Verification { producer_id: 7, guard: 1 });
+    let duplicate_verification = import_error(|it| it.verifications.push(it.verifications[0]));
+    assert_eq!(
+        duplicate_verification,
+        ProducerStateError::Verification { producer_id: 7, guard: 1 }
+    );
     let negative_snapshot = import_error(|it| it.snapshots.push(-4));
     assert_eq!(negative_snapshot, ProducerStateError::Offset { offset: -4 });
-    let too_long = import_error(|it| {
+    let invalid_offset_delta = import_error(|it| {
         let entry = it.producers[0].entry;
         let newest = entry.window().newest().unwrap();
         let window = [CachedBatch { offset_delta: 5, ..newest }].into_iter().collect();
-        let open = entry.current_transaction();
-        it.producers[0].entry = ProducerEntry::new(0, -1, entry.last_timestamp(), open, window);
+        let txn_first_offset = entry.current_transaction();
+        it.producers[0].entry =
+            ProducerEntry::new(0, -1, entry.last_timestamp(), txn_first_offset, window);
     });
-    assert_eq!(too_long, ProducerStateError::Batch { producer_id: 1, last_offset: 4 });
-    let early = import_error(|it| {
+    assert_eq!(invalid_offset_delta, ProducerStateError::Batch { producer_id: 1, last_offset: 4 });
+    let invalid_map_end_offset = import_error(|it| {
         it.unconfirmed.clear();
         it.ongoing.pop();
     });
-    assert_eq!(early, ProducerStateError::Offset { offset: 16 });
+    assert_eq!(invalid_map_end_offset, ProducerStateError::Offset { offset: 16 });
 }
 
 #[test]
@@ -99,7 +109,7 @@ fn append_times_are_exported_and_imported() {
     let config = ProducerConfig::default().with_expiry_time(ExpiryTime::Append);
     let mut states = ProducerStates::new(config.clone());
     let mut append = states.begin(Origin::Client);
-    assert_eq!(states.push(&mut append, &data(1, 0, 0, 0, 0)), Ok(ProducerVerdict::New));
+    assert_eq!(states.push(&mut append, &data_batch(1, 0, 0, 0, 0)), Ok(ProducerVerdict::New));
     states.commit(append, Timestamp::from_millis(5_000)).unwrap();
     let state = states.export();
     assert_eq!(state.producers[0].heard_of.as_millis(), 5_000);
@@ -109,27 +119,27 @@ fn append_times_are_exported_and_imported() {
     assert_eq!(imported.expire(Timestamp::from_millis(86_405_000)), 1);
 }
 
-/// A broker may store only the staged entry of each producer of an append, and no snapshots.
+/// A broker may store only the updated entry of each producer of an append, and no snapshots.
 #[test]
 fn a_state_is_rebuilt_from_stored_producer_entries() {
     let mut log = Log::without_verification();
-    assert_eq!(log.append_from_client(&data(2, 0, 0, 4, 0)), AppendOutcome::Accepted);
+    assert_eq!(log.append_from_client(&data_batch(2, 0, 0, 4, 0)), AppendOutcome::Accepted);
     assert_eq!(
-        log.append_from_client(&transactional(data(1, 0, 0, 4, 5))),
+        log.append_from_client(&transactional(data_batch(1, 0, 0, 4, 5))),
         AppendOutcome::Accepted
     );
     let stored: Vec<_> = log.states.producers().map(|(id, entry)| (id, *entry)).collect();
     let config = log.states.config().clone();
-    let backwards = stored.iter().rev().copied();
-    let mut states = ProducerStates::with_producers(config.clone(), backwards).unwrap();
+    let reversed = stored.iter().rev().copied();
+    let mut states = ProducerStates::with_producers(config.clone(), reversed).unwrap();
     states.set_map_end_offset(log.states.map_end_offset());
     assert_eq!(states.export(), log.states.export());
 
-    let twice = ProducerStates::with_producers(config.clone(), [stored[0], stored[0]]);
-    assert!(twice.is_err());
-    let shared = ProducerStates::with_producers(config, [stored[0], (3, stored[0].1)]);
+    let duplicate_producer = ProducerStates::with_producers(config.clone(), [stored[0], stored[0]]);
+    assert!(duplicate_producer.is_err());
+    let same_first_offset = ProducerStates::with_producers(config, [stored[0], (3, stored[0].1)]);
     let error = ProducerStateError::Transaction { producer_id: 3, first_offset: 5 };
-    assert_eq!(shared.unwrap_err(), error);
+    assert_eq!(same_first_offset.unwrap_err(), error);
 }
 
 #[cfg(feature = "serde")]
@@ -137,5 +147,5 @@ fn a_state_is_rebuilt_from_stored_producer_entries() {
 fn the_serde_format_of_the_exported_state_is_stable() {
     let mut state = populated_state();
     state.ongoing[0].position = Some(Position { segment_base_offset: 0, byte: 61 });
-    crate::stored::assert_serde_format(&state, include_str!("exported.json"));
+    crate::serde_check::assert_serde_format(&state, include_str!("exported.json"));
 }

@@ -50,10 +50,10 @@ impl Log {
         batch: &ProducerBatch,
     ) -> AppendOutcome {
         let version = TransactionVersion::V0;
-        self.append_at(origin, guard, version, batch)
+        self.append_with_version(origin, guard, version, batch)
     }
 
-    fn append_at(
+    fn append_with_version(
         &mut self,
         origin: Origin,
         guard: Option<Guard>,
@@ -68,8 +68,8 @@ impl Log {
                 self.states.commit(append, Timestamp::from_millis(self.now)).unwrap();
                 return AppendOutcome::Accepted;
             }
-            Ok(ProducerVerdict::Duplicate(known)) => {
-                AppendOutcome::Duplicate(known.first_offset(), known.last_offset)
+            Ok(ProducerVerdict::Duplicate(cached)) => {
+                AppendOutcome::Duplicate(cached.first_offset(), cached.last_offset)
             }
             Err(error) => AppendOutcome::Rejected(error.code()),
         };
@@ -87,15 +87,15 @@ impl Log {
     }
 
     /// Appends a transaction marker from the coordinator.
-    pub(crate) fn marker(
+    pub(crate) fn append_marker(
         &mut self,
         version: TransactionVersion,
         batch: &ProducerBatch,
     ) -> AppendOutcome {
-        self.append_at(Origin::Coordinator, None, version, batch)
+        self.append_with_version(Origin::Coordinator, None, version, batch)
     }
 
-    pub(crate) fn verify(
+    pub(crate) fn start_verification(
         &mut self,
         producer: i64,
         sequence: i32,
@@ -107,19 +107,19 @@ impl Log {
         started.unwrap().unwrap()
     }
 
-    /// Confirms the completed transactions, as Kafka's `completeTxn` does. Returns each with its
-    /// last stable offset.
-    pub(crate) fn confirm(&mut self) -> Vec<(CompletedTransaction, i64)> {
-        let mut ended = Vec::new();
+    /// Completes the transactions whose markers were appended, as Kafka's `completeTxn` does.
+    /// Returns each transaction with its last stable offset.
+    pub(crate) fn complete_transactions(&mut self) -> Vec<(CompletedTransaction, i64)> {
+        let mut transactions = Vec::new();
         while let Some(completed) = self.states.next_completed() {
-            ended.push(completed);
+            transactions.push(completed);
             self.states.confirm_completed();
         }
-        ended
+        transactions
     }
 
     /// The ids of the known producers.
-    pub(crate) fn ids(&self) -> Vec<i64> {
+    pub(crate) fn producer_ids(&self) -> Vec<i64> {
         self.states.producers().map(|(id, _)| id).collect()
     }
 
@@ -128,21 +128,28 @@ impl Log {
     }
 
     /// Returns the first and last offset of each cached batch of a producer.
-    pub(crate) fn offsets(&self, producer: i64) -> Vec<(i64, i64)> {
-        let window = self.states.producer(producer).map_or(BatchWindow::EMPTY, |it| *it.window());
-        window.iter().map(|batch| (batch.first_offset(), batch.last_offset)).collect()
+    pub(crate) fn cached_batch_offsets(&self, producer: i64) -> Vec<(i64, i64)> {
+        let cached_batches =
+            self.states.producer(producer).map_or(BatchWindow::EMPTY, |it| *it.window());
+        cached_batches.iter().map(|batch| (batch.first_offset(), batch.last_offset)).collect()
     }
 }
 
 /// Returns a data batch with the sequences `first..=last` and the base offset `offset`.
-pub(crate) fn data(producer: i64, epoch: i16, first: i32, last: i32, offset: i64) -> ProducerBatch {
+pub(crate) fn data_batch(
+    producer: i64,
+    epoch: i16,
+    first_sequence: i32,
+    last_sequence: i32,
+    offset: i64,
+) -> ProducerBatch {
     ProducerBatch {
         producer_id: producer,
         producer_epoch: epoch,
         base_offset: offset,
-        last_offset: offset + i64::from(last) - i64::from(first),
+        last_offset: offset + i64::from(last_sequence) - i64::from(first_sequence),
         content: Content::Data {
-            base_sequence: first,
+            base_sequence: first_sequence,
             max_timestamp: Timestamp::from_millis(0),
             is_transactional: false,
         },
@@ -175,7 +182,7 @@ pub(crate) fn marker(
     producer: i64,
     epoch: i16,
     kind: MarkerKind,
-    coordinator: i32,
+    coordinator_epoch: i32,
     offset: i64,
 ) -> ProducerBatch {
     let timestamp = Timestamp::from_millis(0);
@@ -184,7 +191,7 @@ pub(crate) fn marker(
         producer_epoch: epoch,
         base_offset: offset,
         last_offset: offset,
-        content: Content::Marker(EndMarker { kind, coordinator_epoch: coordinator, timestamp }),
+        content: Content::Marker(EndMarker { kind, coordinator_epoch, timestamp }),
         position: None,
     }
 }
@@ -193,7 +200,7 @@ pub(crate) fn marker(
 pub(crate) fn emptied_marker(producer: i64, epoch: i16, offset: i64) -> ProducerBatch {
     let max_timestamp = Timestamp::from_millis(-1);
     let content = Content::EmptiedMarker { max_timestamp };
-    ProducerBatch { content, ..data(producer, epoch, 0, 0, offset) }
+    ProducerBatch { content, ..data_batch(producer, epoch, 0, 0, offset) }
 }
 
 /// Returns the snapshot entries of all producers. With the feature `std`, also checks that they

@@ -28,7 +28,7 @@ mod recovery;
 #[path = "../support/seed.rs"]
 mod seed;
 #[cfg(feature = "serde")]
-#[path = "../support/stored.rs"]
-mod stored;
+#[path = "../support/serde_check.rs"]
+mod serde_check;
 mod transactions;
 mod verification;

@@ -1,14 +1,14 @@
 //! What an operator sees of producers: stats, events and config errors.
 
-use crate::log::{Log, data};
+use crate::log::{Log, data_batch};
 use kafka_coordination::producer::{EpochBump, ProducerConfig, ProducerStats};
 
 #[test]
 fn stats_follow_producers_and_verifications() {
     let mut log = Log::new(ProducerConfig::default());
     assert_eq!(log.states.stats(), ProducerStats::default());
-    log.append_from_client(&data(1, 0, 0, 0, 0));
-    log.verify(2, 0, 0, EpochBump::Supported);
+    log.append_from_client(&data_batch(1, 0, 0, 0, 0));
+    log.start_verification(2, 0, 0, EpochBump::Supported);
     let stats = log.states.stats();
     assert_eq!((stats.producers, stats.verifications, stats.ongoing_transactions), (1, 1, 0));
     assert!((200..500).contains(&stats.bytes), "{stats:?}");
@@ -25,11 +25,11 @@ fn an_expiration_of_zero_is_an_invalid_config() {
 
 #[cfg(feature = "std")]
 #[test]
-fn refused_batches_and_expired_producers_are_logged() {
+fn rejected_batches_and_expired_producers_are_logged() {
     let mut log = Log::new(ProducerConfig::default());
-    log.append_from_client(&data(1, 3, 0, 0, 0));
+    log.append_from_client(&data_batch(1, 3, 0, 0, 0));
     let events = crate::events::events(|| {
-        log.append_from_client(&data(1, 2, 0, 0, 1));
+        log.append_from_client(&data_batch(1, 2, 0, 0, 1));
         log.expire(i64::MAX);
     });
     assert!(

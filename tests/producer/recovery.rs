@@ -1,7 +1,7 @@
 //! Loading snapshots and rebuilding the state: which snapshot is loaded, which offsets are
 //! replayed, and which snapshots are written.
 
-use crate::log::{AppendOutcome, Log, data, marker, snapshot_entries};
+use crate::log::{AppendOutcome, Log, data_batch, marker, snapshot_entries};
 use kafka_coordination::Timestamp;
 use kafka_coordination::producer::{
     MarkerKind, MissingSnapshots, Origin, ProducerConfig, ProducerLoadError, ProducerStates,
@@ -10,21 +10,21 @@ use kafka_coordination::producer::{
 
 const ACCEPTED: AppendOutcome = AppendOutcome::Accepted;
 
-/// Returns the steps of a rebuild in which the snapshots at the offsets `good` load, and all others
-/// are corrupt.
-fn steps(
+/// Returns the steps of a rebuild in which the snapshots at the offsets `valid_snapshots` load,
+/// and all others are corrupt.
+fn rebuild_steps(
     states: &mut ProducerStates,
     segments: &[i64],
     log: (i64, i64),
     missing: MissingSnapshots,
-    good: &[i64],
+    valid_snapshots: &[i64],
 ) -> Vec<RebuildStep> {
-    let bases = segments.iter().copied();
-    let mut rebuild = states.rebuild(bases, log.0, log.1, missing, ReloadFrom::Newest);
+    let base_offsets = segments.iter().copied();
+    let mut rebuild = states.rebuild(base_offsets, log.0, log.1, missing, ReloadFrom::Newest);
     let mut steps = Vec::new();
     while let Some(step) = rebuild.next_step(states) {
         match step {
-            RebuildStep::Load(offset) if good.contains(&offset) => {
+            RebuildStep::Load(offset) if valid_snapshots.contains(&offset) => {
                 states.load_snapshot(offset, [], Timestamp::from_millis(0)).unwrap();
             }
             RebuildStep::Load(offset) => assert!(states.forget_snapshot(offset)),
@@ -51,7 +51,7 @@ const fn replay(segment: i64, from: i64, until: i64) -> RebuildStep {
 #[test]
 fn a_log_without_snapshots_is_replayed_and_its_last_snapshots_are_written() {
     let mut states = with_snapshots(&[]);
-    let steps = steps(&mut states, &[0, 10, 20], (0, 25), MissingSnapshots::Scan, &[]);
+    let steps = rebuild_steps(&mut states, &[0, 10, 20], (0, 25), MissingSnapshots::Scan, &[]);
     let expected = [
         replay(0, 0, 10),
         RebuildStep::Write(10),
@@ -66,21 +66,21 @@ fn a_log_without_snapshots_is_replayed_and_its_last_snapshots_are_written() {
 #[test]
 fn a_log_without_snapshots_is_not_replayed_if_missing_snapshots_are_trusted() {
     let mut states = with_snapshots(&[]);
-    let steps = steps(&mut states, &[0, 10, 20], (0, 25), MissingSnapshots::Trust, &[]);
+    let steps = rebuild_steps(&mut states, &[0, 10, 20], (0, 25), MissingSnapshots::Trust, &[]);
     assert_eq!(steps, [10, 20, 25].map(RebuildStep::Write));
 }
 
 #[test]
 fn a_log_with_a_snapshot_is_replayed_even_if_missing_snapshots_are_trusted() {
     let mut states = with_snapshots(&[10]);
-    let steps = steps(&mut states, &[0, 10, 20], (0, 25), MissingSnapshots::Trust, &[10]);
+    let steps = rebuild_steps(&mut states, &[0, 10, 20], (0, 25), MissingSnapshots::Trust, &[10]);
     assert_eq!(steps[..2], [RebuildStep::Load(10), replay(10, 10, 20)]);
 }
 
 #[test]
 fn corrupt_snapshots_are_skipped() {
     let mut states = with_snapshots(&[10, 20, 25]);
-    let steps = steps(&mut states, &[0, 10, 20], (0, 25), MissingSnapshots::Scan, &[10]);
+    let steps = rebuild_steps(&mut states, &[0, 10, 20], (0, 25), MissingSnapshots::Scan, &[10]);
     let expected = [
         RebuildStep::Load(25),
         RebuildStep::Load(20),
@@ -96,14 +96,14 @@ fn corrupt_snapshots_are_skipped() {
 #[test]
 fn a_clean_shutdown_leaves_nothing_to_replay() {
     let mut states = with_snapshots(&[10, 20, 25]);
-    let steps = steps(&mut states, &[0, 10, 20], (0, 25), MissingSnapshots::Scan, &[25]);
+    let steps = rebuild_steps(&mut states, &[0, 10, 20], (0, 25), MissingSnapshots::Scan, &[25]);
     assert_eq!(steps, [RebuildStep::Load(25)]);
 }
 
 #[test]
 fn snapshots_outside_the_log_are_deleted_and_replay_starts_at_the_log_start_offset() {
     let mut states = with_snapshots(&[10, 12, 20, 30]);
-    let steps = steps(&mut states, &[10, 20], (12, 25), MissingSnapshots::Scan, &[]);
+    let steps = rebuild_steps(&mut states, &[10, 20], (12, 25), MissingSnapshots::Scan, &[]);
     let expected = [
         RebuildStep::Delete(vec![10, 12, 30]),
         RebuildStep::Load(20),
@@ -119,7 +119,7 @@ fn snapshots_outside_the_log_are_deleted_and_replay_starts_at_the_log_start_offs
 fn a_log_that_never_had_a_producer_is_not_replayed() {
     let mut states = with_snapshots(&[]);
     states.set_map_end_offset(30);
-    let steps = steps(&mut states, &[0, 10, 20], (0, 25), MissingSnapshots::Scan, &[]);
+    let steps = rebuild_steps(&mut states, &[0, 10, 20], (0, 25), MissingSnapshots::Scan, &[]);
     assert_eq!(steps, [RebuildStep::Write(25)]);
 }
 
@@ -128,7 +128,7 @@ fn a_log_that_never_had_a_producer_is_not_replayed() {
 fn a_log_that_never_had_a_producer_keeps_the_snapshot_at_its_end_offset() {
     let mut states = with_snapshots(&[10, 25, 30]);
     states.set_map_end_offset(30);
-    let steps = steps(&mut states, &[0, 10, 20], (0, 25), MissingSnapshots::Scan, &[25]);
+    let steps = rebuild_steps(&mut states, &[0, 10, 20], (0, 25), MissingSnapshots::Scan, &[25]);
     assert_eq!(steps, [RebuildStep::Delete(vec![30]), RebuildStep::Load(25)]);
 }
 
@@ -176,7 +176,7 @@ fn a_snapshot_with_an_open_transaction_is_followed_by_a_replay_even_if_the_state
 
 #[test]
 fn inconsistent_snapshots_are_not_loaded() {
-    let plain = SnapshotEntry {
+    let valid_entry = SnapshotEntry {
         producer_id: 1,
         producer_epoch: 0,
         last_sequence: 0,
@@ -187,7 +187,7 @@ fn inconsistent_snapshots_are_not_loaded() {
         current_txn_first_offset: -1,
     };
     let mut log = Log::without_verification();
-    assert_eq!(log.append_from_client(&data(9, 0, 0, 0, 0)), ACCEPTED);
+    assert_eq!(log.append_from_client(&data_batch(9, 0, 0, 0, 0)), ACCEPTED);
     let before = log.states.export();
     let mut load = |entries: &[SnapshotEntry]| {
         let now = Timestamp::from_millis(0);
@@ -195,15 +195,21 @@ fn inconsistent_snapshots_are_not_loaded() {
         assert_eq!(log.states.export(), before);
         rejected.unwrap_err()
     };
-    assert_eq!(load(&[plain, plain]), ProducerLoadError::DuplicateProducer { producer_id: 1 });
-    let open = SnapshotEntry { current_txn_first_offset: 5, ..plain };
-    let other = SnapshotEntry { producer_id: 2, ..open };
-    assert_eq!(load(&[open, other]), ProducerLoadError::DuplicateTransaction { first_offset: 5 });
-    let beyond = SnapshotEntry { current_txn_first_offset: 10, ..plain };
+    assert_eq!(
+        load(&[valid_entry, valid_entry]),
+        ProducerLoadError::DuplicateProducer { producer_id: 1 }
+    );
+    let in_transaction = SnapshotEntry { current_txn_first_offset: 5, ..valid_entry };
+    let other = SnapshotEntry { producer_id: 2, ..in_transaction };
+    assert_eq!(
+        load(&[in_transaction, other]),
+        ProducerLoadError::DuplicateTransaction { first_offset: 5 }
+    );
+    let beyond_end = SnapshotEntry { current_txn_first_offset: 10, ..valid_entry };
     let error =
         ProducerLoadError::TransactionBeyondEnd { producer_id: 1, first_offset: 10, offset: 10 };
-    assert_eq!(load(&[beyond]), error);
-    let before_start = SnapshotEntry { offset_delta: 6, ..plain };
+    assert_eq!(load(&[beyond_end]), error);
+    let before_start = SnapshotEntry { offset_delta: 6, ..valid_entry };
     let error = ProducerLoadError::BeforeStart { producer_id: 1, last_offset: 5, offset_delta: 6 };
     assert_eq!(load(&[before_start]), error);
 }
@@ -230,7 +236,7 @@ fn new_producers_are_accepted_after_a_snapshot_of_any_size() {
         for producer_id in loaded..total {
             let mut append = states.append(Origin::Client);
             assert_eq!(
-                append.push(&data(producer_id, 0, 0, 0, producer_id)),
+                append.push(&data_batch(producer_id, 0, 0, 0, producer_id)),
                 Ok(ProducerVerdict::New)
             );
             append.commit(now);
@@ -288,13 +294,13 @@ fn a_longer_replay_caches_more_batches_for_duplicate_detection() {
     let mut snapshots = Vec::new();
     for number in 0..4 {
         assert_eq!(
-            log.append_from_client(&data(1, 0, number, number, i64::from(number))),
+            log.append_from_client(&data_batch(1, 0, number, number, i64::from(number))),
             ACCEPTED
         );
         snapshots.push(snapshot_entries(&log.states));
         log.states.snapshot_written(i64::from(number) + 1);
     }
-    for (from, offset, known) in [
+    for (from, offset, cached_offsets) in [
         (ReloadFrom::Newest, 4, vec![(3, 3)]),
         (ReloadFrom::OneBefore, 3, vec![(2, 2), (3, 3)]),
         (ReloadFrom::AtMost(2), 2, vec![(1, 1), (2, 2), (3, 3)]),
@@ -310,8 +316,11 @@ fn a_longer_replay_caches_more_batches_for_duplicate_detection() {
         let mut log = Log { states, now: 0 };
         for number in offset..4 {
             let sequence = i32::try_from(number).unwrap();
-            assert_eq!(log.append_as_follower(&data(1, 0, sequence, sequence, number)), ACCEPTED);
+            assert_eq!(
+                log.append_as_follower(&data_batch(1, 0, sequence, sequence, number)),
+                ACCEPTED
+            );
         }
-        assert_eq!(log.offsets(1), known);
+        assert_eq!(log.cached_batch_offsets(1), cached_offsets);
     }
 }

@@ -1,5 +1,5 @@
-//! Coverage cases for messages and for startup, classified by their effect on the epoch and its
-//! leader.
+//! Coverage cases for message handling and for startup, classified by how they change the replica's
+//! epoch and leader.
 
 /// The reason for a replica's initial state. The first matching case applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -8,19 +8,19 @@ pub(crate) enum StartCase {
     LogEpochAhead,
     /// The replica was the leader.
     WasLeader,
-    /// It followed a leader whose endpoints are known.
+    /// The replica followed a leader whose endpoints are known.
     WasFollower,
-    /// It followed a leader whose endpoints are unknown.
+    /// The replica followed a leader whose endpoints are unknown.
     WasFollowerWithoutEndpoints,
-    /// It was a candidate.
+    /// The replica was a candidate.
     WasCandidate,
-    /// It voted for another replica, or is no longer a voter.
+    /// The replica voted for another replica, or is no longer a voter.
     Voted,
-    /// It has neither a leader nor a vote in the epoch.
+    /// The replica has neither a leader nor a vote in the epoch.
     NoLeaderOrVote,
 }
 
-/// A case of the epoch and the leader in a message.
+/// A branch of the common response handling (Kafka's `maybeHandleCommonResponse`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum MessageCase {
     /// No response for the partition: the peer is unreachable.
@@ -30,7 +30,7 @@ pub(crate) enum MessageCase {
     /// A peer does not support pre-votes.
     PreVoteUnsupported,
     /// The response has no leader endpoints, so they are taken from the voter set.
-    EndpointsOfVoters,
+    EndpointsFromVoterSet,
     /// An older epoch.
     OldEpoch,
     /// `UNKNOWN_LEADER_EPOCH`
@@ -38,13 +38,13 @@ pub(crate) enum MessageCase {
     /// A newer epoch.
     NewEpoch,
     /// `FENCED_LEADER_EPOCH`
-    Fenced,
+    FencedLeaderEpoch,
     /// `NOT_LEADER_OR_FOLLOWER`
     NotLeader,
-    /// A success that names a leader that was not known.
-    NamesLeader,
-    /// An error that names a leader that was not known.
-    FailsAndNamesLeader,
+    /// A successful response with a leader id that the replica did not know.
+    SuccessWithNewLeader,
+    /// An error response with a leader id that the replica did not know.
+    ErrorWithNewLeader,
     /// The endpoints of a leader that was known only by its id.
     LeaderEndpointsLearned,
     /// `BROKER_NOT_AVAILABLE`
@@ -53,7 +53,7 @@ pub(crate) enum MessageCase {
     InvalidVoterKey,
     /// `INVALID_REQUEST`: Kafka terminates, but this crate backs off.
     InvalidRequest,
-    /// A success, which the API's own handler processes.
+    /// A successful response, which the API's own handler processes.
     Success,
     /// Any other error, which the API's own handler processes.
     OtherError,
@@ -81,11 +81,11 @@ pub(crate) enum MessageEffect {
     /// A newer epoch, without a leader.
     NewEpoch,
     /// The epoch's leader becomes known.
-    Leader,
+    LeaderLearned,
     /// The epoch's leader becomes known, but not its endpoints.
     LeaderWithoutEndpoints,
     /// More of the leader's endpoints become known.
-    Endpoints,
-    /// Nothing new.
-    Nothing,
+    EndpointsLearned,
+    /// The epoch, the leader and its endpoints are unchanged.
+    NoChange,
 }

@@ -1,11 +1,11 @@
-//! The users of the cluster: a client that appends, an administrator, and state machines that take
-//! snapshots.
+//! The users of the cluster: a client that appends records, an admin client that changes voters,
+//! and state machines that take snapshots.
 
 use crate::cluster::Cluster;
 use crate::disk::Snapshot;
 use crate::event::Event;
 use crate::node::{PendingRequest, endpoints};
-use crate::plan::VoterSource;
+use crate::scenario_config::VoterSource;
 use bytes::Bytes;
 use kafka_coordination::RequestId;
 use kafka_coordination::kraft::UpgradeMode;
@@ -13,15 +13,15 @@ use kafka_coordination::kraft::log::{ControlRecord, OffsetAndEpoch};
 use kafka_coordination::kraft::message::{Acknowledge, AddVoter, RemoveVoter};
 use kafka_coordination::kraft::voters::{KRaftVersion, ReplicaKey};
 
-/// A request of the administrator.
-enum Change {
+/// A voter change request of the admin client.
+enum VoterChange {
     Add(usize),
     Remove(ReplicaKey),
 }
 
 impl Cluster {
     pub(crate) fn client_append(&mut self) -> Result<(), String> {
-        self.events.push(self.now + self.plan.append_every, Event::Append);
+        self.events.push(self.now + self.scenario_config.append_interval_ms, Event::Append);
         let Some(index) = self.leader() else { return Ok(()) };
         let count = 1 + self.rng.below(3);
         let values = (0..count).map(|_| {
@@ -35,22 +35,23 @@ impl Cluster {
         let epoch = replica.epoch();
         let count = i64::try_from(values.len()).expect("a few");
         if let Ok(last) = replica.prepare_append(epoch, values, clock) {
-            node.prepared.push((last + 1 - count, last));
+            node.prepared_appends.push((last + 1 - count, last));
             replica.schedule_append(clock).expect("is the leader");
         }
         self.execute_effects(index)
     }
 
     /// Adds or removes a voter, or upgrades `kraft.version`.
-    pub(crate) fn administrator(&mut self) -> Result<(), String> {
-        self.events.push(self.now + self.plan.change_every, Event::Change);
+    pub(crate) fn run_admin_client(&mut self) -> Result<(), String> {
+        self.events
+            .push(self.now + self.scenario_config.voter_change_interval_ms, Event::VoterChange);
         let Some(index) = self.leader().filter(|_| !self.is_healed) else { return Ok(()) };
         let (now, node) = (self.now, &mut self.nodes[index]);
         let clock = node.clock(now);
         let replica = node.replica.as_mut().expect("is the leader");
         let voters = replica.control_log().voters().clone();
         if !replica.kraft_version().is_reconfiguration_supported() {
-            if self.plan.voter_source == VoterSource::ConfigurationUntilUpgrade {
+            if self.scenario_config.voter_source == VoterSource::ConfigurationUntilUpgrade {
                 let epoch = replica.epoch();
                 // The upgrade is rejected until every voter has sent `UpdateRaftVoter`.
                 let level = KRaftVersion::LATEST;
@@ -63,41 +64,44 @@ impl Cluster {
         }
         let target = self.rng.below(self.nodes.len());
         let has_voter = |index: usize| voters.is_voter(&self.nodes[index].key());
-        // A voter that has lost its disk is useless, so it is removed first.
+        // A voter that has lost its disk can no longer vote or fetch as a voter, so it is removed
+        // first.
         let lost = self
-            .wiped_node
+            .node_with_lost_disk
             .filter(|index| voters.get(self.nodes[*index].id()).is_some() && !has_voter(*index));
         let change = match lost {
-            Some(lost) => voters.get(self.nodes[lost].id()).map(|voter| Change::Remove(voter.key)),
-            None if self.plan.wipes => None,
-            None if has_voter(target) => {
-                Some(Change::Remove(self.nodes[target].key())).filter(|_| voters.len() > 1)
+            Some(lost) => {
+                voters.get(self.nodes[lost].id()).map(|voter| VoterChange::Remove(voter.key))
             }
-            None => Some(Change::Add(target)),
+            None if self.scenario_config.disk_losses => None,
+            None if has_voter(target) => {
+                Some(VoterChange::Remove(self.nodes[target].key())).filter(|_| voters.len() > 1)
+            }
+            None => Some(VoterChange::Add(target)),
         };
-        change.map_or(Ok(()), |change| self.change(index, &change))
+        change.map_or(Ok(()), |change| self.send_voter_change(index, &change))
     }
 
-    fn change(&mut self, index: usize, change: &Change) -> Result<(), String> {
+    fn send_voter_change(&mut self, index: usize, change: &VoterChange) -> Result<(), String> {
         let id = RequestId(self.next_request);
         self.next_request += 1;
         let added = match change {
-            Change::Add(other) => Some((self.nodes[*other].key(), *other)),
-            Change::Remove(_) => None,
+            VoterChange::Add(other) => Some((self.nodes[*other].key(), *other)),
+            VoterChange::Remove(_) => None,
         };
-        let (now, listeners) = (self.now, self.plan.listeners);
+        let (now, listeners) = (self.now, self.scenario_config.listeners);
         let node = &mut self.nodes[index];
         let clock = node.clock(now);
         node.pending_requests
-            .insert(id, PendingRequest { sender: None, request: None, since: clock });
+            .insert(id, PendingRequest { sender: None, request: None, received_at: clock });
         let replica = node.replica.as_mut().expect("is the leader");
         let voter = match (change, added) {
-            (Change::Remove(voter), _) => {
+            (VoterChange::Remove(voter), _) => {
                 let remove = RemoveVoter { cluster_id: None, voter: *voter };
                 replica.handle_remove_voter(id, &remove, &mut node.random, clock);
                 *voter
             }
-            (Change::Add(_), Some((voter, other))) => {
+            (VoterChange::Add(_), Some((voter, other))) => {
                 let add = AddVoter {
                     cluster_id: None,
                     voter,
@@ -107,22 +111,22 @@ impl Cluster {
                 replica.handle_add_voter(id, &add, &mut node.random, clock);
                 voter
             }
-            (Change::Add(_), None) => return Ok(()),
+            (VoterChange::Add(_), None) => return Ok(()),
         };
-        let what = if added.is_some() { "added" } else { "removed" };
-        self.trace_event(|_| format!("change  at {index}: {voter} is to be {what}"));
+        let action = if added.is_some() { "added" } else { "removed" };
+        self.trace_event(|_| format!("change  at {index}: {voter} is to be {action}"));
         self.execute_effects(index)
     }
 
     /// A random node creates a snapshot of its state machine, and may delete the log before it.
     pub(crate) fn snapshot(&mut self) -> Result<(), String> {
-        self.events.push(self.now + self.plan.snapshot_every, Event::Snapshot);
+        self.events.push(self.now + self.scenario_config.snapshot_interval_ms, Event::Snapshot);
         let index = self.rng.below(self.nodes.len());
         let deletes = self.rng.chance(700);
         let node = &mut self.nodes[index];
         let Some(replica) = &mut node.replica else { return Ok(()) };
         let offset = node.state_machine.next_offset;
-        let Some(epoch) = node.disk.epoch_of_end(offset) else { return Ok(()) };
+        let Some(epoch) = node.disk.epoch_of_batch_ending_at(offset) else { return Ok(()) };
         let id = OffsetAndEpoch::new(offset, epoch);
         if !replica.may_make_snapshot(id) {
             return Ok(());
@@ -133,7 +137,7 @@ impl Cluster {
         let mut records = vec![ControlRecord::KRaftVersion(version)];
         records.extend(voters.map(ControlRecord::Voters));
         let snapshot = Snapshot { control: records, digest: node.state_machine.digest };
-        self.safety.snapshot_made(id, &snapshot)?;
+        self.safety.record_snapshot(id, &snapshot)?;
         node.disk.snapshots.insert(id, snapshot);
         if !replica.snapshot_made(id) {
             return Err(format!("node {index} allows snapshot {id}, then rejects it"));

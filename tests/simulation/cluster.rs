@@ -2,15 +2,15 @@
 
 use crate::coverage::Coverage;
 use crate::disk::{Disk, Snapshot};
-use crate::event::{Event, Events};
-use crate::fault::Fault;
+use crate::event::{Event, EventQueue};
 use crate::in_flight::InFlightRequests;
+use crate::injected_bug::InjectedBug;
 use crate::node::{Node, Release, StateMachine, config, key, static_voter, voter};
-use crate::plan::{Plan, VoterSource};
-use crate::replica_invariants::{Cause, check_log_view};
+use crate::replica_invariants::{InputKind, check_log_matches_disk};
 use crate::rng::Rng;
-use crate::safety::Safety;
-use crate::stuck::{Stuck, why_stuck};
+use crate::safety::SafetyChecker;
+use crate::scenario_config::{ScenarioConfig, VoterSource};
+use crate::stuck::{StuckReason, stuck_reason};
 use crate::transitions::{self, State};
 use kafka_coordination::kraft::inside::EpochState;
 use kafka_coordination::kraft::log::{ControlRecord, OffsetAndEpoch};
@@ -21,12 +21,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
 /// Milliseconds in which a leader has to be elected after the faults: thirty times the longest
-/// election timeout. A candidate that does not learn its rival's epochs may lose many rounds.
+/// election timeout. A candidate that does not learn the epochs of a competing candidate may lose
+/// many elections.
 const ELECTION_DEADLINE_MS: i64 = 60_000;
 
-/// The extra milliseconds for a cluster that an operator has repaired, or that has a long log to
-/// replicate.
-const EXTENSION_MS: i64 = 20_000;
+/// The milliseconds by which a run is extended if an operator has repaired the cluster, or if a
+/// replica has a long log to fetch.
+const RUN_EXTENSION_MS: i64 = 20_000;
 /// The maximum number of such extensions.
 const MAX_EXTENSIONS: u32 = 10;
 
@@ -35,32 +36,32 @@ const MAX_EXTENSIONS: u32 = 10;
 pub(crate) struct Report {
     pub(crate) commits: u64,
     /// Milliseconds from the end of the faults to the end of the run.
-    pub(crate) recovery: i64,
-    /// Milliseconds from the end of the faults until a node was seen to lead.
-    pub(crate) election: Option<i64>,
+    pub(crate) recovery_ms: i64,
+    /// Milliseconds from the end of the faults until a leader was first observed.
+    pub(crate) election_ms: Option<i64>,
     pub(crate) is_stuck: bool,
     pub(crate) coverage: Coverage,
 }
 
 pub(crate) struct Cluster {
     pub(crate) nodes: Vec<Node>,
-    pub(crate) plan: Plan,
+    pub(crate) scenario_config: ScenarioConfig,
     pub(crate) rng: Rng,
-    pub(crate) events: Events,
+    pub(crate) events: EventQueue,
     pub(crate) now: i64,
     pub(crate) is_healed: bool,
     /// One-way network partitions, as pairs of nodes.
     pub(crate) partitions: BTreeSet<(usize, usize)>,
     /// The node that has lost a disk.
-    pub(crate) wiped_node: Option<usize>,
-    pub(crate) safety: Safety,
-    pub(crate) fault: Option<Fault>,
-    /// The index of the node that has the planted `fault`.
-    pub(crate) faulty_node: usize,
+    pub(crate) node_with_lost_disk: Option<usize>,
+    pub(crate) safety: SafetyChecker,
+    pub(crate) bug: Option<InjectedBug>,
+    /// The index of the node that has the injected `bug`.
+    pub(crate) buggy_node: usize,
     pub(crate) next_request: u64,
     pub(crate) next_value: u64,
     /// The input that a replica is handling.
-    pub(crate) cause: Cause,
+    pub(crate) input_kind: InputKind,
     /// The last value that the client sent before the faults ended.
     pub(crate) last_value_before_heal: Option<u64>,
     /// The end offset of the first batch that was appended after the faults and is known to be
@@ -73,37 +74,43 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    pub(crate) fn new(seed: u64, fault: Option<Fault>, is_traced: bool) -> Self {
+    pub(crate) fn new(seed: u64, bug: Option<InjectedBug>, is_traced: bool) -> Self {
         let mut rng = Rng::new(seed);
-        let plan = Plan::new(&mut rng);
-        Self::with(plan, rng, fault, is_traced)
+        let scenario_config = ScenarioConfig::new(&mut rng);
+        Self::with_config(scenario_config, rng, bug, is_traced)
     }
 
-    pub(crate) fn with(plan: Plan, mut rng: Rng, fault: Option<Fault>, is_traced: bool) -> Self {
-        transitions::listen();
-        let indexes = 0..plan.voters;
-        let voters: VoterSet = if plan.voter_source.is_static() {
+    pub(crate) fn with_config(
+        scenario_config: ScenarioConfig,
+        mut rng: Rng,
+        bug: Option<InjectedBug>,
+        is_traced: bool,
+    ) -> Self {
+        transitions::start_recording();
+        let indexes = 0..scenario_config.voters;
+        let voters: VoterSet = if scenario_config.voter_source.is_static() {
             indexes.map(static_voter).collect()
         } else {
-            indexes.map(|index| voter(index, plan.listeners_known)).collect()
+            indexes.map(|index| voter(index, scenario_config.listeners_in_voter_set)).collect()
         };
-        let nodes: Vec<_> =
-            (0..plan.nodes).map(|index| new_node(index, &voters, &plan, &mut rng)).collect();
+        let nodes: Vec<_> = (0..scenario_config.nodes)
+            .map(|index| new_node(index, &voters, &scenario_config, &mut rng))
+            .collect();
         let mut cluster = Self {
-            faulty_node: rng.below(nodes.len()),
+            buggy_node: rng.below(nodes.len()),
             nodes,
-            plan,
+            scenario_config,
             rng,
-            events: Events::default(),
+            events: EventQueue::default(),
             now: 0,
             is_healed: false,
             partitions: BTreeSet::new(),
-            wiped_node: None,
-            safety: Safety::new(voters),
-            fault,
+            node_with_lost_disk: None,
+            safety: SafetyChecker::new(voters),
+            bug,
             next_request: 0,
             next_value: 0,
-            cause: Cause::Other,
+            input_kind: InputKind::Other,
             last_value_before_heal: None,
             target_offset: None,
             has_leader_since_heal: false,
@@ -114,12 +121,12 @@ impl Cluster {
             let at = cluster.rng.millis(500);
             cluster.events.push(at, Event::Start { node });
         }
-        let plan = &cluster.plan;
-        cluster.events.push(plan.fault_every, Event::Fault);
-        cluster.events.push(plan.append_every, Event::Append);
-        cluster.events.push(plan.change_every, Event::Change);
-        cluster.events.push(plan.snapshot_every, Event::Snapshot);
-        cluster.events.push(plan.healed_at, Event::Heal);
+        let scenario_config = &cluster.scenario_config;
+        cluster.events.push(scenario_config.fault_interval_ms, Event::InjectFault);
+        cluster.events.push(scenario_config.append_interval_ms, Event::Append);
+        cluster.events.push(scenario_config.voter_change_interval_ms, Event::VoterChange);
+        cluster.events.push(scenario_config.snapshot_interval_ms, Event::Snapshot);
+        cluster.events.push(scenario_config.faults_end_at, Event::Heal);
         cluster
     }
 
@@ -129,7 +136,7 @@ impl Cluster {
 
     /// The trace, oldest event first.
     pub(crate) fn trace(&self) -> String {
-        let mut string = format!("{:#?}\n", self.plan);
+        let mut string = format!("{:#?}\n", self.scenario_config);
         for line in self.trace.iter().flatten() {
             writeln!(string, "{line}").expect("writing to a string cannot fail");
         }
@@ -143,15 +150,15 @@ impl Cluster {
         }
     }
 
-    pub(crate) fn fault_of(&self, node: usize) -> Option<Fault> {
-        self.fault.filter(|_| node == self.faulty_node)
+    pub(crate) fn bug_of(&self, node: usize) -> Option<InjectedBug> {
+        self.bug.filter(|_| node == self.buggy_node)
     }
 
     /// Runs events up to time `end`, or until the cluster has made progress after the faults.
     pub(crate) fn run_until(&mut self, end: i64) -> Result<(), String> {
         while let Some((at, event)) = self.events.pop(end) {
             self.now = at;
-            self.cause = Cause::Other;
+            self.input_kind = InputKind::Other;
             self.handle_event(event)?;
             if self.has_made_progress() {
                 break;
@@ -161,45 +168,47 @@ impl Cluster {
     }
 
     pub(crate) fn run(&mut self) -> Result<(), String> {
-        self.run_until(self.plan.ends_at)?;
-        let has_faulty_log_view = self.fault.is_some_and(Fault::affects_log_view);
-        for node in self.nodes.iter().filter(|_| !has_faulty_log_view) {
-            check_log_view(node)?;
+        self.run_until(self.scenario_config.progress_deadline)?;
+        let log_may_differ_from_disk =
+            self.bug.is_some_and(InjectedBug::makes_log_differ_from_disk);
+        for node in self.nodes.iter().filter(|_| !log_may_differ_from_disk) {
+            check_log_matches_disk(node)?;
         }
         self.safety.check_committed_retained(&self.nodes)?;
-        self.report.recovery = self.now - self.plan.healed_at;
-        // Repairing one stuck state may uncover another. A replica with a long log to fetch gets
-        // more time as long as it makes progress.
+        self.report.recovery_ms = self.now - self.scenario_config.faults_end_at;
+        // Repairing one cause of a stuck cluster may reveal another. A replica with a long log to
+        // fetch gets more time as long as it makes progress.
         let mut before: Option<Vec<i64>> = None;
         for _ in 0..MAX_EXTENSIONS {
             if self.has_made_progress() {
                 return Ok(());
             }
-            let reached = self.high_watermarks();
-            if let Some(stuck) = self.why_stuck() {
+            let high_watermarks = self.high_watermarks();
+            if let Some(stuck) = self.stuck_reason() {
                 self.report.is_stuck = true;
                 self.trace_event(|_| format!("stuck   {stuck:?}"));
                 self.repair(stuck)?;
             } else if self.has_leader_since_heal
-                && before.is_some_and(|before| !self.makes_progress(&before, &reached))
+                && before
+                    .is_some_and(|before| !self.high_watermarks_advanced(&before, &high_watermarks))
             {
                 break;
             }
-            before = Some(reached);
-            self.run_until(self.now + EXTENSION_MS)?;
+            before = Some(high_watermarks);
+            self.run_until(self.now + RUN_EXTENSION_MS)?;
         }
         if self.has_made_progress() {
             return Ok(());
         }
-        let ends: Vec<_> = self.nodes.iter().map(|node| self.describe(node.index)).collect();
-        Err(format!("no progress to {:?}: {ends:#?}", self.target_offset))
+        let node_states: Vec<_> = self.nodes.iter().map(|node| self.describe(node.index)).collect();
+        Err(format!("no progress to {:?}: {node_states:#?}", self.target_offset))
     }
 
     /// Why the cluster is stuck, if it is.
-    fn why_stuck(&self) -> Option<Stuck> {
-        why_stuck(&self.nodes).filter(|stuck| match stuck {
-            Stuck::Removed(_) | Stuck::PreVotesRejected(_) => true,
-            Stuck::AheadOfLeaderEpoch(nodes) => self.have_made_progress(nodes),
+    fn stuck_reason(&self) -> Option<StuckReason> {
+        stuck_reason(&self.nodes).filter(|stuck| match stuck {
+            StuckReason::LeaderRemovedItself(_) | StuckReason::PreVotesRejected(_) => true,
+            StuckReason::AheadOfLeaderEpoch(nodes) => self.has_made_progress_except(nodes),
         })
     }
 
@@ -223,16 +232,16 @@ impl Cluster {
     /// Sets `target_offset` once a record that was sent after the faults is committed.
     pub(crate) fn update_target_offset(&mut self) {
         if let Some(last) = self.last_value_before_heal.filter(|_| self.target_offset.is_none()) {
-            self.target_offset = self.safety.committed_after(last);
+            self.target_offset = self.safety.committed_offset_after_value(last);
         }
     }
 
     fn has_made_progress(&self) -> bool {
-        self.have_made_progress(&[])
+        self.has_made_progress_except(&[])
     }
 
     /// Whether every node that is not in `except` has a high watermark of at least `target_offset`.
-    fn have_made_progress(&self, except: &[usize]) -> bool {
+    fn has_made_progress_except(&self, except: &[usize]) -> bool {
         let Some(target_offset) = self.target_offset else { return false };
         self.nodes.iter().filter(|node| !except.contains(&node.index)).all(|node| {
             node.replica
@@ -243,12 +252,13 @@ impl Cluster {
 
     /// The high watermark of each node; -1 if the node is down.
     fn high_watermarks(&self) -> Vec<i64> {
-        let reached = |node: &Node| node.replica.as_ref().map(|it| it.log().high_watermark());
-        self.nodes.iter().map(|node| reached(node).unwrap_or(-1)).collect()
+        let high_watermark =
+            |node: &Node| node.replica.as_ref().map(|it| it.log().high_watermark());
+        self.nodes.iter().map(|node| high_watermark(node).unwrap_or(-1)).collect()
     }
 
     /// Whether the high watermark of every node has reached `target_offset` or has advanced.
-    fn makes_progress(&self, before: &[i64], now: &[i64]) -> bool {
+    fn high_watermarks_advanced(&self, before: &[i64], now: &[i64]) -> bool {
         let target_offset = self.target_offset.unwrap_or(i64::MAX);
         before.iter().zip(now).all(|(before, now)| *now >= target_offset || now > before)
     }
@@ -259,21 +269,21 @@ impl Cluster {
             let replica = node.replica.as_ref();
             replica.is_some_and(|it| matches!(it.inspect().state(), EpochState::Leader(_)))
         };
-        let latest = |node: &&Node| node.replica.as_ref().map(Replica::epoch);
-        self.nodes.iter().filter(leads).max_by_key(latest).map(|node| node.index)
+        let epoch_of = |node: &&Node| node.replica.as_ref().map(Replica::epoch);
+        self.nodes.iter().filter(leads).max_by_key(epoch_of).map(|node| node.index)
     }
 
     /// Checks that a leader is elected within [`ELECTION_DEADLINE_MS`] after the faults end.
     fn check_leader(&mut self) -> Result<(), String> {
         self.has_leader_since_heal |= self.leader().is_some();
         if self.is_healed && self.has_leader_since_heal {
-            self.report.election.get_or_insert(self.now - self.plan.healed_at);
+            self.report.election_ms.get_or_insert(self.now - self.scenario_config.faults_end_at);
         }
-        let is_late = self.now - self.plan.healed_at > ELECTION_DEADLINE_MS;
+        let is_late = self.now - self.scenario_config.faults_end_at > ELECTION_DEADLINE_MS;
         if self.is_healed
             && is_late
             && !self.has_leader_since_heal
-            && why_stuck(&self.nodes).is_none()
+            && stuck_reason(&self.nodes).is_none()
         {
             let states = self.nodes.iter().map(|node| self.describe(node.index));
             return Err(format!("there is no leader: {:#?}", states.collect::<Vec<_>>()));
@@ -300,21 +310,21 @@ impl Cluster {
         match event {
             Event::Timer { node } => self.fire_timer(node),
             Event::Request { from, to, incarnation, correlation, request } => {
-                self.request(from, to, incarnation, correlation, request)
+                self.on_request(from, to, incarnation, correlation, request)
             }
             Event::Response { from, to, incarnation, correlation, response } => {
-                self.response(from, to, incarnation, correlation, response)
+                self.on_response(from, to, incarnation, correlation, response)
             }
             Event::Flushed { node, incarnation, end_offset } => {
-                self.flushed(node, incarnation, end_offset)
+                self.on_flushed(node, incarnation, end_offset)
             }
             Event::Start { node } => self.start(node),
-            Event::Fault => self.inject_fault(),
+            Event::InjectFault => self.inject_fault(),
             Event::Append => {
                 self.check_leader()?;
                 self.client_append()
             }
-            Event::Change => self.administrator(),
+            Event::VoterChange => self.run_admin_client(),
             Event::Snapshot => self.snapshot(),
             Event::Heal => {
                 self.has_leader_since_heal = false;
@@ -324,32 +334,43 @@ impl Cluster {
     }
 }
 
-fn new_node(index: usize, voters: &VoterSet, plan: &Plan, rng: &mut Rng) -> Node {
+fn new_node(
+    index: usize,
+    voters: &VoterSet,
+    scenario_config: &ScenarioConfig,
+    rng: &mut Rng,
+) -> Node {
     let static_voters =
-        if plan.voter_source.is_static() { voters.clone() } else { VoterSet::empty() };
+        if scenario_config.voter_source.is_static() { voters.clone() } else { VoterSet::empty() };
     let mut disk = Disk::new(key(index), static_voters);
-    if !plan.voter_source.is_static() && (index < plan.voters || !plan.unknown_voters) {
+    if !scenario_config.voter_source.is_static()
+        && (index < scenario_config.voters || !scenario_config.observers_lack_voter_set)
+    {
         let version = ControlRecord::KRaftVersion(KRaftVersion::LATEST);
         let control = vec![version, ControlRecord::Voters(voters.clone())];
         disk.snapshots.insert(OffsetAndEpoch::BOOTSTRAP, Snapshot { control, digest: 0 });
     }
-    let skew = rng.millis(plan.skew) - i64::from(plan.skew) / 2;
-    let mut config = config(index, plan.nodes, plan.listeners);
-    config.auto_join = plan.auto_join;
-    config.append_linger_ms = rng.number(30);
+    let clock_drift_ppm = rng.millis(scenario_config.max_clock_drift_ppm)
+        - i64::from(scenario_config.max_clock_drift_ppm) / 2;
+    let mut config = config(index, scenario_config.nodes, scenario_config.listeners);
+    config.auto_join = scenario_config.auto_join;
+    config.append_linger_ms = rng.below_u32(30);
     // If the run has nodes with old versions, half of the other nodes also behave like Kafka.
-    let release = match rng.number(1_000) {
+    let release = match rng.below_u32(1_000) {
         sample
-            if sample < plan.old_release_rate
-                && plan.voter_source == VoterSource::Configuration =>
+            if sample < scenario_config.old_release_rate
+                && scenario_config.voter_source == VoterSource::Configuration =>
         {
-            Release::WithoutDirectories
+            Release::WithoutDirectoryIds
         }
-        sample if sample < plan.old_release_rate => Release::WithoutPreVotes,
-        sample if sample < plan.old_release_rate.midpoint(1_000) && plan.old_release_rate > 0 => {
-            Release::Kafka
+        sample if sample < scenario_config.old_release_rate => Release::WithoutPreVotes,
+        sample
+            if sample < scenario_config.old_release_rate.midpoint(1_000)
+                && scenario_config.old_release_rate > 0 =>
+        {
+            Release::LatestKafka
         }
-        _ => Release::New,
+        _ => Release::ThisCrate,
     };
     Node {
         index,
@@ -359,17 +380,17 @@ fn new_node(index: usize, voters: &VoterSet, plan: &Plan, rng: &mut Rng) -> Node
         lost_disk: None,
         replica: None,
         incarnation: 0,
-        random: Pcg64Mcg::new(u128::from(rng.number(u32::MAX)) << 1 | 1),
-        skew,
-        origin: rng.millis(1_000_000),
+        random: Pcg64Mcg::new(u128::from(rng.below_u32(u32::MAX)) << 1 | 1),
+        clock_drift_ppm,
+        clock_origin_ms: rng.millis(1_000_000),
         paused_until: 0,
         pending_requests: BTreeMap::new(),
         in_flight: InFlightRequests::default(),
         state_machine: StateMachine::default(),
-        prepared: Vec::new(),
+        prepared_appends: Vec::new(),
         snapshot_bytes_received: 0,
         timer_at: None,
-        state: State { kind: ReplicaRole::Unattached, epoch: 0, leader: None },
+        state: State { role: ReplicaRole::Unattached, epoch: 0, leader: None },
         generation: 0,
         observed: None,
         hidden_batches: BTreeMap::new(),

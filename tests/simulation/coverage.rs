@@ -1,4 +1,5 @@
-//! The coverage that all seeds together must reach: every transition, and every message case.
+//! The coverage points that all seeds together must hit: every state transition, every branch of
+//! message handling, and every startup case.
 
 use crate::cases::{MessageCase, MessageEffect, MessageKind, StartCase};
 use crate::transitions::State;
@@ -8,9 +9,9 @@ use kafka_coordination::kraft::ReplicaRole::{
 use std::collections::HashMap;
 use std::fmt;
 
-/// How epochs change in a transition.
+/// How the epoch changes in a transition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Epochs {
+pub(crate) enum EpochChange {
     Same,
     Higher,
     /// The epoch increases by exactly one.
@@ -19,106 +20,111 @@ pub(crate) enum Epochs {
 
 /// The target of a transition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Target {
-    State(ReplicaRole, Epochs),
+pub(crate) enum TransitionTarget {
+    State(ReplicaRole, EpochChange),
     /// The replica keeps its role, and records a vote.
     AddsVote,
-    /// To `Unattached` in the same epoch, whose leader becomes known by its id alone.
+    /// The replica becomes `Unattached` in the same epoch, and learns the leader's id but not its
+    /// endpoints.
     ///
     /// Kafka has no such transition: it terminates instead.
     LearnsLeader,
 }
 
-/// A cell of the matrix of transitions.
+/// A state transition: the source role and the target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Cell(ReplicaRole, Target);
+pub(crate) struct Transition(ReplicaRole, TransitionTarget);
 
-const fn cell(from: ReplicaRole, to: ReplicaRole, epochs: Epochs) -> Cell {
-    Cell(from, Target::State(to, epochs))
+const fn transition(from: ReplicaRole, to: ReplicaRole, epoch_change: EpochChange) -> Transition {
+    Transition(from, TransitionTarget::State(to, epoch_change))
 }
 
 /// All legal transitions. Any other transition is an error.
 ///
-/// `Resigned` to `Follower` in the same epoch is omitted, although the state's own guards allow it:
-/// the replica was the leader of that epoch, and an epoch has one leader.
-const CELLS: [Cell; 29] = [
-    cell(Unattached, Unattached, Epochs::Higher),
-    Cell(Unattached, Target::AddsVote),
-    Cell(Unattached, Target::LearnsLeader),
-    cell(Unattached, Prospective, Epochs::Same),
-    cell(Unattached, Follower, Epochs::Same),
-    cell(Unattached, Follower, Epochs::Higher),
-    cell(Prospective, Unattached, Epochs::Same),
-    cell(Prospective, Unattached, Epochs::Higher),
-    Cell(Prospective, Target::AddsVote),
-    Cell(Prospective, Target::LearnsLeader),
-    cell(Prospective, Candidate, Epochs::Next),
-    cell(Prospective, Follower, Epochs::Same),
-    cell(Prospective, Follower, Epochs::Higher),
-    cell(Candidate, Unattached, Epochs::Higher),
-    Cell(Candidate, Target::LearnsLeader),
-    cell(Candidate, Prospective, Epochs::Same),
-    cell(Candidate, Leader, Epochs::Same),
-    cell(Candidate, Follower, Epochs::Same),
-    cell(Candidate, Follower, Epochs::Higher),
-    cell(Follower, Unattached, Epochs::Higher),
-    cell(Follower, Prospective, Epochs::Same),
-    cell(Follower, Follower, Epochs::Same),
-    cell(Follower, Follower, Epochs::Higher),
-    cell(Leader, Unattached, Epochs::Higher),
-    cell(Leader, Follower, Epochs::Higher),
-    cell(Leader, Resigned, Epochs::Same),
-    cell(Resigned, Unattached, Epochs::Higher),
-    cell(Resigned, Prospective, Epochs::Same),
-    cell(Resigned, Follower, Epochs::Higher),
+/// `Resigned` to `Follower` in the same epoch is omitted, although the crate's transition checks
+/// allow it: the replica was the leader of that epoch, and an epoch has one leader.
+const LEGAL_TRANSITIONS: [Transition; 29] = [
+    transition(Unattached, Unattached, EpochChange::Higher),
+    Transition(Unattached, TransitionTarget::AddsVote),
+    Transition(Unattached, TransitionTarget::LearnsLeader),
+    transition(Unattached, Prospective, EpochChange::Same),
+    transition(Unattached, Follower, EpochChange::Same),
+    transition(Unattached, Follower, EpochChange::Higher),
+    transition(Prospective, Unattached, EpochChange::Same),
+    transition(Prospective, Unattached, EpochChange::Higher),
+    Transition(Prospective, TransitionTarget::AddsVote),
+    Transition(Prospective, TransitionTarget::LearnsLeader),
+    transition(Prospective, Candidate, EpochChange::Next),
+    transition(Prospective, Follower, EpochChange::Same),
+    transition(Prospective, Follower, EpochChange::Higher),
+    transition(Candidate, Unattached, EpochChange::Higher),
+    Transition(Candidate, TransitionTarget::LearnsLeader),
+    transition(Candidate, Prospective, EpochChange::Same),
+    transition(Candidate, Leader, EpochChange::Same),
+    transition(Candidate, Follower, EpochChange::Same),
+    transition(Candidate, Follower, EpochChange::Higher),
+    transition(Follower, Unattached, EpochChange::Higher),
+    transition(Follower, Prospective, EpochChange::Same),
+    transition(Follower, Follower, EpochChange::Same),
+    transition(Follower, Follower, EpochChange::Higher),
+    transition(Leader, Unattached, EpochChange::Higher),
+    transition(Leader, Follower, EpochChange::Higher),
+    transition(Leader, Resigned, EpochChange::Same),
+    transition(Resigned, Unattached, EpochChange::Higher),
+    transition(Resigned, Prospective, EpochChange::Same),
+    transition(Resigned, Follower, EpochChange::Higher),
 ];
 
 /// The transitions that an observer makes.
-const OBSERVERS: [Cell; 8] = [
-    cell(Unattached, Unattached, Epochs::Higher),
-    Cell(Unattached, Target::AddsVote),
-    Cell(Unattached, Target::LearnsLeader),
-    cell(Unattached, Follower, Epochs::Same),
-    cell(Unattached, Follower, Epochs::Higher),
-    cell(Follower, Unattached, Epochs::Higher),
-    cell(Follower, Follower, Epochs::Same),
-    cell(Follower, Follower, Epochs::Higher),
+const OBSERVER_TRANSITIONS: [Transition; 8] = [
+    transition(Unattached, Unattached, EpochChange::Higher),
+    Transition(Unattached, TransitionTarget::AddsVote),
+    Transition(Unattached, TransitionTarget::LearnsLeader),
+    transition(Unattached, Follower, EpochChange::Same),
+    transition(Unattached, Follower, EpochChange::Higher),
+    transition(Follower, Unattached, EpochChange::Higher),
+    transition(Follower, Follower, EpochChange::Same),
+    transition(Follower, Follower, EpochChange::Higher),
 ];
 
-impl Cell {
-    /// The cell of a transition; `None` if the transition is illegal.
+impl Transition {
+    /// Classifies the transition between two states; `None` if it is illegal.
     pub(crate) fn of(from: State, to: State) -> Option<Self> {
-        let learns = from.leader.is_none() && to.leader.is_some();
-        let into = match to.epoch - from.epoch {
-            0 if to.kind == Unattached && learns => Target::LearnsLeader,
-            0 if to.kind == from.kind && to.leader == from.leader && to.kind != Follower => {
-                Target::AddsVote
+        let learns_leader = from.leader.is_none() && to.leader.is_some();
+        let target = match to.epoch - from.epoch {
+            0 if to.role == Unattached && learns_leader => TransitionTarget::LearnsLeader,
+            0 if to.role == from.role && to.leader == from.leader && to.role != Follower => {
+                TransitionTarget::AddsVote
             }
-            0 => Target::State(to.kind, Epochs::Same),
-            1 if to.kind == Candidate => Target::State(to.kind, Epochs::Next),
-            1.. => Target::State(to.kind, Epochs::Higher),
+            0 => TransitionTarget::State(to.role, EpochChange::Same),
+            1 if to.role == Candidate => TransitionTarget::State(to.role, EpochChange::Next),
+            1.. => TransitionTarget::State(to.role, EpochChange::Higher),
             _ => return None,
         };
-        let cell = Self(from.kind, into);
-        CELLS.contains(&cell).then_some(cell)
+        let transition = Self(from.role, target);
+        LEGAL_TRANSITIONS.contains(&transition).then_some(transition)
     }
 
-    pub(crate) const fn is_vote(self) -> bool {
-        matches!(self.1, Target::AddsVote)
+    pub(crate) const fn only_records_vote(self) -> bool {
+        matches!(self.1, TransitionTarget::AddsVote)
     }
 
     /// Whether the transition only gives a follower more endpoints of its leader.
     pub(crate) fn is_endpoint_update(self) -> bool {
-        self == cell(Follower, Follower, Epochs::Same)
+        self == transition(Follower, Follower, EpochChange::Same)
     }
 }
 
-impl fmt::Display for Cell {
+impl fmt::Display for Transition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.1 {
-            Target::State(to, epochs) => write!(f, "{:?} to {to:?}, {epochs:?} epoch", self.0),
-            Target::AddsVote => write!(f, "{:?} adds a vote", self.0),
-            Target::LearnsLeader => write!(f, "{:?} to Unattached that knows a leader", self.0),
+            TransitionTarget::State(to, epoch_change) => {
+                write!(f, "{:?} to {to:?}, {epoch_change:?} epoch", self.0)
+            }
+            TransitionTarget::AddsVote => write!(f, "{:?} adds a vote", self.0),
+            TransitionTarget::LearnsLeader => {
+                write!(f, "{:?} to Unattached that knows a leader", self.0)
+            }
         }
     }
 }
@@ -127,14 +133,14 @@ const MESSAGE_CASES: [MessageCase; 17] = [
     MessageCase::Unavailable,
     MessageCase::NoPartition,
     MessageCase::PreVoteUnsupported,
-    MessageCase::EndpointsOfVoters,
+    MessageCase::EndpointsFromVoterSet,
     MessageCase::OldEpoch,
     MessageCase::UnknownLeaderEpoch,
     MessageCase::NewEpoch,
-    MessageCase::Fenced,
+    MessageCase::FencedLeaderEpoch,
     MessageCase::NotLeader,
-    MessageCase::NamesLeader,
-    MessageCase::FailsAndNamesLeader,
+    MessageCase::SuccessWithNewLeader,
+    MessageCase::ErrorWithNewLeader,
     MessageCase::LeaderEndpointsLearned,
     MessageCase::BrokerNotAvailable,
     MessageCase::InvalidVoterKey,
@@ -147,10 +153,10 @@ const MESSAGE_EFFECTS: [MessageEffect; 7] = [
     MessageEffect::NewLeader,
     MessageEffect::NewLeaderWithoutEndpoints,
     MessageEffect::NewEpoch,
-    MessageEffect::Leader,
+    MessageEffect::LeaderLearned,
     MessageEffect::LeaderWithoutEndpoints,
-    MessageEffect::Endpoints,
-    MessageEffect::Nothing,
+    MessageEffect::EndpointsLearned,
+    MessageEffect::NoChange,
 ];
 
 const START_CASES: [StartCase; 7] = [
@@ -165,18 +171,18 @@ const START_CASES: [StartCase; 7] = [
 
 /// A coverage point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Item {
-    Transition(Cell),
-    OfObserver(Cell),
+enum CoveragePoint {
+    Transition(Transition),
+    ObserverTransition(Transition),
     Message(MessageCase),
     Start(StartCase),
 }
 
-impl fmt::Display for Item {
+impl fmt::Display for CoveragePoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Transition(cell) => cell.fmt(f),
-            Self::OfObserver(cell) => write!(f, "observer: {cell}"),
+            Self::Transition(transition) => transition.fmt(f),
+            Self::ObserverTransition(transition) => write!(f, "observer: {transition}"),
             Self::Message(case) => write!(f, "message: {case:?}"),
             Self::Start(case) => write!(f, "start: {case:?}"),
         }
@@ -185,94 +191,99 @@ impl fmt::Display for Item {
 
 /// The hit count of each coverage point.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Coverage(HashMap<Item, u64>);
+pub(crate) struct Coverage(HashMap<CoveragePoint, u64>);
 
 impl Coverage {
-    pub(crate) fn transition(&mut self, cell: Cell, is_observer: bool) {
-        self.count(Item::Transition(cell), 1);
-        if is_observer && OBSERVERS.contains(&cell) {
-            self.count(Item::OfObserver(cell), 1);
+    pub(crate) fn transition(&mut self, transition: Transition, is_observer: bool) {
+        self.count(CoveragePoint::Transition(transition), 1);
+        if is_observer && OBSERVER_TRANSITIONS.contains(&transition) {
+            self.count(CoveragePoint::ObserverTransition(transition), 1);
         }
     }
 
     pub(crate) fn message(&mut self, case: MessageCase) {
-        self.count(Item::Message(case), 1);
+        self.count(CoveragePoint::Message(case), 1);
     }
 
     pub(crate) fn start(&mut self, case: StartCase) {
-        self.count(Item::Start(case), 1);
+        self.count(CoveragePoint::Start(case), 1);
     }
 
-    fn count(&mut self, item: Item, times: u64) {
-        *self.0.entry(item).or_default() += times;
+    fn count(&mut self, point: CoveragePoint, times: u64) {
+        *self.0.entry(point).or_default() += times;
     }
 
     pub(crate) fn add(&mut self, other: Self) {
-        for (item, times) in other.0 {
-            self.count(item, times);
+        for (point, times) in other.0 {
+            self.count(point, times);
         }
     }
 
-    fn hits(&self, item: Item) -> u64 {
-        self.0.get(&item).copied().unwrap_or(0)
+    fn hits(&self, point: CoveragePoint) -> u64 {
+        self.0.get(&point).copied().unwrap_or(0)
     }
 
     /// All coverage points, with their hit counts.
     pub(crate) fn all(&self) -> Vec<(String, u64)> {
-        items().map(|item| (item.to_string(), self.hits(item))).collect()
+        all_points().map(|point| (point.to_string(), self.hits(point))).collect()
     }
 
-    /// The points that seeds should have covered, and have not.
+    /// The coverage points that the random runs should have hit, but have not.
     pub(crate) fn missed(&self) -> Vec<String> {
-        let missed = items().filter(|item| !DIRECTED.contains(item) && self.hits(*item) == 0);
-        missed.map(|item| item.to_string()).collect()
+        let missed =
+            all_points().filter(|point| !SCRIPTED_POINTS.contains(point) && self.hits(*point) == 0);
+        missed.map(|point| point.to_string()).collect()
     }
 
-    /// The points that directed scenarios should have covered, and have not.
-    pub(crate) fn missed_directed(&self) -> Vec<String> {
-        let missed = DIRECTED.iter().filter(|item| self.hits(**item) == 0);
+    /// The coverage points that the scripted scenarios should have hit, but have not.
+    pub(crate) fn missed_by_scripted_scenarios(&self) -> Vec<String> {
+        let missed = SCRIPTED_POINTS.iter().filter(|point| self.hits(**point) == 0);
         missed.map(ToString::to_string).collect()
     }
 }
 
-fn items() -> impl Iterator<Item = Item> {
-    let cells = CELLS.map(Item::Transition).into_iter().chain(OBSERVERS.map(Item::OfObserver));
+fn all_points() -> impl Iterator<Item = CoveragePoint> {
+    let transitions = LEGAL_TRANSITIONS
+        .map(CoveragePoint::Transition)
+        .into_iter()
+        .chain(OBSERVER_TRANSITIONS.map(CoveragePoint::ObserverTransition));
     let effects = [MessageKind::Response, MessageKind::Request].into_iter().flat_map(|kind| {
         let cases = MESSAGE_EFFECTS.into_iter().filter(move |effect| is_possible(kind, *effect));
         cases.map(move |effect| MessageCase::MessageEffect(kind, effect))
     });
-    let cases = MESSAGE_CASES.into_iter().chain(effects).map(Item::Message);
-    cells.chain(cases).chain(START_CASES.map(Item::Start))
+    let cases = MESSAGE_CASES.into_iter().chain(effects).map(CoveragePoint::Message);
+    transitions.chain(cases).chain(START_CASES.map(CoveragePoint::Start))
 }
 
-/// The points that correct clusters do not reach. Directed scenarios cover them.
+/// The coverage points that random runs of correct clusters do not hit. Scripted scenarios do.
 ///
-/// - The epoch's leader becomes known only by its id: a replica that knows the leader has its
-///   endpoints or finds them among the voters, and one that does not know the voters fetches from
-///   replicas that do.
+/// - A replica learns the leader's id but not its endpoints: a replica that knows the leader has
+///   the endpoints or finds them in the voter set, and a replica without a voter set fetches from
+///   replicas that have one.
 /// - The log has a later epoch than the election state: a host does not lose its election state and
 ///   keep its log.
-const DIRECTED: [Item; 8] = [
-    Item::Transition(Cell(Unattached, Target::LearnsLeader)),
-    Item::Transition(Cell(Prospective, Target::LearnsLeader)),
-    Item::Transition(Cell(Candidate, Target::LearnsLeader)),
-    Item::OfObserver(Cell(Unattached, Target::LearnsLeader)),
-    Item::Message(MessageCase::MessageEffect(
+const SCRIPTED_POINTS: [CoveragePoint; 8] = [
+    CoveragePoint::Transition(Transition(Unattached, TransitionTarget::LearnsLeader)),
+    CoveragePoint::Transition(Transition(Prospective, TransitionTarget::LearnsLeader)),
+    CoveragePoint::Transition(Transition(Candidate, TransitionTarget::LearnsLeader)),
+    CoveragePoint::ObserverTransition(Transition(Unattached, TransitionTarget::LearnsLeader)),
+    CoveragePoint::Message(MessageCase::MessageEffect(
         MessageKind::Response,
         MessageEffect::LeaderWithoutEndpoints,
     )),
-    Item::Message(MessageCase::MessageEffect(
+    CoveragePoint::Message(MessageCase::MessageEffect(
         MessageKind::Request,
         MessageEffect::LeaderWithoutEndpoints,
     )),
-    Item::Message(MessageCase::MessageEffect(
+    CoveragePoint::Message(MessageCase::MessageEffect(
         MessageKind::Request,
         MessageEffect::NewLeaderWithoutEndpoints,
     )),
-    Item::Start(StartCase::LogEpochAhead),
+    CoveragePoint::Start(StartCase::LogEpochAhead),
 ];
 
-/// Whether `kind` can have this effect. Requests come from a leader, so they always name one.
+/// Whether `kind` can have this effect. Requests come from a leader, so they always contain a
+/// leader id.
 fn is_possible(kind: MessageKind, effect: MessageEffect) -> bool {
     kind == MessageKind::Response || effect != MessageEffect::NewEpoch
 }

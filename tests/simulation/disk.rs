@@ -1,6 +1,6 @@
 //! A node's storage, which survives a crash.
 
-use crate::fault::Fault;
+use crate::injected_bug::InjectedBug;
 use kafka_coordination::kraft::log::{ControlLog, ControlRecord, LogIndex, OffsetAndEpoch};
 use kafka_coordination::kraft::message::{BatchContent, LogBatch};
 use kafka_coordination::kraft::voters::{ReplicaKey, VoterSet};
@@ -25,7 +25,7 @@ pub(crate) struct Disk {
     election: Option<ElectionState>,
     pub(crate) log: Vec<LogBatch>,
     /// The number of durable batches in `log`.
-    flushed: usize,
+    flushed_batches: usize,
     start_offset: i64,
     pub(crate) snapshots: BTreeMap<OffsetAndEpoch, Snapshot>,
 }
@@ -47,7 +47,7 @@ impl Disk {
             own_key,
             election: None,
             log: Vec::new(),
-            flushed: 0,
+            flushed_batches: 0,
             start_offset: 0,
             snapshots: BTreeMap::new(),
         }
@@ -64,11 +64,11 @@ impl Disk {
     }
 
     /// The election state as a replica reads it when it starts.
-    fn stored_election(&self, fault: Option<Fault>) -> Option<ElectionState> {
+    fn stored_election(&self, bug: Option<InjectedBug>) -> Option<ElectionState> {
         let stored = self.election.clone()?;
         // A leader's file does not record its vote.
         let has_led = stored.leader_id() == Some(self.own_key.id);
-        if !has_led || fault != Some(Fault::LeadsAgain) {
+        if !has_led || bug != Some(InjectedBug::ReusesEpochAfterRestart) {
             return Some(stored);
         }
         let voters = stored.voters().iter().copied();
@@ -91,13 +91,13 @@ impl Disk {
 
     pub(crate) fn flush(&mut self, end_offset: i64) {
         let flushed = self.log.partition_point(|batch| batch.last_offset < end_offset);
-        self.flushed = self.flushed.max(flushed);
+        self.flushed_batches = self.flushed_batches.max(flushed);
     }
 
     /// Truncates the log. Returns the new end offset.
     pub(crate) fn truncate(&mut self, end_offset: i64) -> i64 {
         self.log.retain(|batch| batch.last_offset < end_offset);
-        self.flushed = self.flushed.min(self.log.len());
+        self.flushed_batches = self.flushed_batches.min(self.log.len());
         self.end_offset()
     }
 
@@ -106,26 +106,29 @@ impl Disk {
     }
 
     /// The offset below which a crash loses nothing.
-    pub(crate) fn flushed_end(&self) -> i64 {
-        self.log.get(self.flushed).map_or_else(|| self.end_offset(), |batch| batch.base_offset)
+    pub(crate) fn flushed_end_offset(&self) -> i64 {
+        self.log
+            .get(self.flushed_batches)
+            .map_or_else(|| self.end_offset(), |batch| batch.base_offset)
     }
 
     /// The number of batches that a crash may lose.
-    pub(crate) fn unflushed(&self) -> usize {
-        self.log.len() - self.flushed
+    pub(crate) fn unflushed_batches(&self) -> usize {
+        self.log.len() - self.flushed_batches
     }
 
     /// Drops the last `batches` batches, as a crash does.
-    pub(crate) fn lose(&mut self, batches: usize) {
+    pub(crate) fn drop_last_batches(&mut self, batches: usize) {
         let kept = self.log.len() - batches;
         self.log.truncate(kept);
-        self.flushed = kept;
+        self.flushed_batches = kept;
     }
 
-    /// Clears the log and restarts it at the end offset of `snapshot`, which is ahead of the log.
-    pub(crate) fn restart_at(&mut self, snapshot: OffsetAndEpoch) {
+    /// Deletes the whole log and starts it at the end offset of `snapshot`, which is ahead of the
+    /// log.
+    pub(crate) fn truncate_fully_and_start_at(&mut self, snapshot: OffsetAndEpoch) {
         self.log.clear();
-        self.flushed = 0;
+        self.flushed_batches = 0;
         self.start_offset = snapshot.offset;
         self.snapshots.retain(|id, _| *id >= snapshot);
     }
@@ -134,37 +137,37 @@ impl Disk {
     pub(crate) fn copy_log(&mut self, other: &Self) {
         self.log.clone_from(&other.log);
         self.snapshots.clone_from(&other.snapshots);
-        (self.flushed, self.start_offset) = (self.log.len(), other.start_offset);
+        (self.flushed_batches, self.start_offset) = (self.log.len(), other.start_offset);
     }
 
     pub(crate) fn delete_before(&mut self, snapshot: OffsetAndEpoch) {
         let deleted = self.log.partition_point(|batch| batch.last_offset < snapshot.offset);
         self.log.drain(..deleted);
-        self.flushed -= deleted.min(self.flushed);
+        self.flushed_batches -= deleted.min(self.flushed_batches);
         self.start_offset = snapshot.offset;
         self.snapshots.retain(|id, _| *id >= snapshot);
     }
 
-    /// The batch that holds an offset.
+    /// The batch that contains `offset`.
     pub(crate) fn batch_at(&self, offset: i64) -> Option<&LogBatch> {
         let index = self.log.partition_point(|batch| batch.last_offset < offset);
         self.log.get(index).filter(|batch| batch.base_offset <= offset)
     }
 
     /// The epoch of the batch that ends at `end_offset`, if there is one.
-    pub(crate) fn epoch_of_end(&self, end_offset: i64) -> Option<i32> {
+    pub(crate) fn epoch_of_batch_ending_at(&self, end_offset: i64) -> Option<i32> {
         let batch = self.log.iter().find(|batch| batch.last_offset + 1 == end_offset)?;
         Some(batch.epoch)
     }
 
     /// The state that a replica recovers from this disk. A log that ends before the latest snapshot
     /// starts at the snapshot's end.
-    pub(crate) fn open(&mut self, fault: Option<Fault>) -> Storage {
+    pub(crate) fn open(&mut self, bug: Option<InjectedBug>) -> Storage {
         let epoch = self.log.last().map_or(0, |batch| batch.epoch);
         let end = OffsetAndEpoch::new(self.end_offset(), epoch);
         let latest = self.snapshots.last_key_value().map(|(id, _)| *id);
         if let Some(latest) = latest.filter(|latest| *latest > end && !self.log.is_empty()) {
-            self.restart_at(latest);
+            self.truncate_fully_and_start_at(latest);
         }
         let mut log = LogIndex::new();
         if self.start_offset > 0 {
@@ -177,11 +180,11 @@ impl Disk {
         for batch in &self.log {
             log.append(batch.last_offset, batch.epoch);
         }
-        Storage { election: self.stored_election(fault), control: self.control_log(fault), log }
+        Storage { election: self.stored_election(bug), control: self.control_log(bug), log }
     }
 
     /// The control records on the disk.
-    pub(crate) fn control_log(&self, fault: Option<Fault>) -> ControlLog {
+    pub(crate) fn control_log(&self, bug: Option<InjectedBug>) -> ControlLog {
         let mut control = ControlLog::new(self.static_voters.clone());
         let latest = self.snapshots.last_key_value();
         let mut from = 0;
@@ -199,7 +202,7 @@ impl Disk {
             if batch.base_offset < from {
                 continue;
             }
-            let is_skipped = fault == Some(Fault::StaleVoters) && last_voters == Some(index);
+            let is_skipped = bug == Some(InjectedBug::StaleVoters) && last_voters == Some(index);
             let records = control_records(batch).filter(|_| !is_skipped);
             let read = match records {
                 Some(records) => control.on_control_batch(batch.base_offset, records),

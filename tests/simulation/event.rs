@@ -24,26 +24,26 @@ pub(crate) enum Event {
     /// A node that was down starts.
     Start { node: usize },
     /// A random fault is injected.
-    Fault,
-    /// The client appends.
+    InjectFault,
+    /// The client appends records.
     Append,
-    /// The administrator changes voters.
-    Change,
+    /// The admin client requests a voter change.
+    VoterChange,
     /// A node takes a snapshot.
     Snapshot,
-    /// The faults are over.
+    /// Fault injection stops, and all faults are healed.
     Heal,
 }
 
 /// The event queue, ordered by time in milliseconds and then by insertion.
 #[derive(Debug, Default)]
-pub(crate) struct Events {
+pub(crate) struct EventQueue {
     /// Boxed, since the map moves its entries around.
     queue: BTreeMap<(i64, u64), Box<Event>>,
     sequence: u64,
 }
 
-impl Events {
+impl EventQueue {
     pub(crate) fn push(&mut self, at: i64, event: Event) {
         self.sequence += 1;
         self.queue.insert((at, self.sequence), Box::new(event));

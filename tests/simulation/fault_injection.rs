@@ -2,7 +2,7 @@
 
 use crate::cluster::Cluster;
 use crate::event::Event;
-use crate::replica_invariants::check_log_view;
+use crate::replica_invariants::check_log_matches_disk;
 use std::collections::BTreeSet;
 
 /// The maximum delay in milliseconds before a host polls a replica that is shutting down.
@@ -14,10 +14,12 @@ impl Cluster {
         if self.is_healed {
             return Ok(());
         }
-        self.events
-            .push(self.now + 1 + self.rng.millis(2) * self.plan.fault_every / 2, Event::Fault);
+        self.events.push(
+            self.now + 1 + self.rng.millis(2) * self.scenario_config.fault_interval_ms / 2,
+            Event::InjectFault,
+        );
         let index = self.rng.below(self.nodes.len());
-        match self.rng.number(10) {
+        match self.rng.below_u32(10) {
             0 | 1 => self.crash(index)?,
             2 => {
                 let until = self.now + self.rng.millis(4_000);
@@ -34,12 +36,12 @@ impl Cluster {
                 self.partitions.clear();
                 self.trace_event(|_| String::from("network whole"));
             }
-            7 if self.plan.wipes => self.wipe(index)?,
+            7 if self.scenario_config.disk_losses => self.lose_disk(index)?,
             8 => self.resign()?,
             _ => self.shut_down(index),
         }
-        if self.fault.is_none() && self.rng.chance(200) {
-            self.nodes.iter().try_for_each(check_log_view)?;
+        if self.bug.is_none() && self.rng.chance(200) {
+            self.nodes.iter().try_for_each(check_log_matches_disk)?;
         }
         Ok(())
     }
@@ -57,7 +59,7 @@ impl Cluster {
         self.trace_event(|_| format!("network split off {half:?}"));
     }
 
-    /// A leader resigns.
+    /// Makes the leader resign.
     fn resign(&mut self) -> Result<(), String> {
         let Some(index) = self.leader() else { return Ok(()) };
         let (now, node) = (self.now, &mut self.nodes[index]);
@@ -69,7 +71,7 @@ impl Cluster {
         self.execute_effects(index)
     }
 
-    /// A node shuts down. Its host polls it a little late.
+    /// Starts a graceful shutdown of a node. Its host polls the replica after a short random delay.
     fn shut_down(&mut self, index: usize) {
         let at = self.now + self.rng.millis(MAX_POLL_DELAY_MS);
         let (now, node) = (self.now, &mut self.nodes[index]);

@@ -1,18 +1,18 @@
 //! The host of a replica: it executes the replica's effects (sends, appends, flushes), and checks
 //! its invariants.
 
+use crate::buggy_replica;
 use crate::cluster::Cluster;
-use crate::coverage::Cell;
+use crate::coverage::Transition;
 use crate::event::Event;
-use crate::fault::Fault;
-use crate::faulty_replica;
+use crate::injected_bug::InjectedBug;
 use crate::message::{inject_error, response};
 use crate::node::{index_of, voter};
 use crate::replica_invariants::{
-    check, check_idle, check_leader_change, check_request, check_response, check_step,
-    observable_state,
+    check_idle, check_invariants, check_leader_change, check_request, check_response,
+    check_state_change, observable_state,
 };
-use crate::safety::Safety;
+use crate::safety::SafetyChecker;
 use crate::transitions::{self, State};
 use kafka_coordination::RequestId;
 use kafka_coordination::kraft::inside::EpochState;
@@ -20,13 +20,13 @@ use kafka_coordination::kraft::message::Request;
 use kafka_coordination::kraft::voters::Endpoints;
 use kafka_coordination::kraft::{Replica, ReplicaEffect, ReplicaRole, Reply};
 
-/// The number of calls at one instant after which a replica counts as spinning.
-const MAX_CALLS_AT_ONCE: u32 = 200;
+/// The number of calls at one instant after which a replica counts as busy-looping.
+const MAX_CALLS_PER_INSTANT: u32 = 200;
 
 impl Cluster {
-    /// Records a replica's transitions since the last call. Each must be legal, and the last must
-    /// lead to its current state.
-    pub(crate) fn observe(&mut self, index: usize) -> Result<Vec<State>, String> {
+    /// Records a replica's transitions since the last call. Each transition must be legal, and the
+    /// last must lead to the replica's current state.
+    pub(crate) fn record_transitions(&mut self, index: usize) -> Result<Vec<State>, String> {
         let entered = transitions::take();
         let node = &mut self.nodes[index];
         let Some(replica) = &node.replica else { return Ok(entered) };
@@ -40,20 +40,22 @@ impl Cluster {
         let is_observer = !node.is_voter();
         let was_observer = node.observed.as_ref().is_none_or(|observed| observed.is_observer);
         let endpoints = state.leader_endpoints().map_or(0, Endpoints::len);
-        let known = node.observed.as_ref().map_or(0, |observed| observed.endpoints);
+        let known_endpoints = node.observed.as_ref().map_or(0, |observed| observed.endpoints);
         for to in &entered {
             let from = node.state;
-            let cell = Cell::of(from, *to);
-            let cell = cell.ok_or_else(|| format!("node {index} goes from {from:?} to {to:?}"))?;
-            if cell.is_endpoint_update() && entered.len() == 1 && endpoints <= known {
+            let transition = Transition::of(from, *to);
+            let transition =
+                transition.ok_or_else(|| format!("node {index} goes from {from:?} to {to:?}"))?;
+            if transition.is_endpoint_update() && entered.len() == 1 && endpoints <= known_endpoints
+            {
                 return Err(format!("node {index} re-enters Follower with {endpoints} endpoints"));
             }
-            if !cell.is_vote() {
+            if !transition.only_records_vote() {
                 node.in_flight.clear();
             }
-            self.report.coverage.transition(cell, is_observer && was_observer);
-            if to.kind == ReplicaRole::Leader {
-                node.prepared.clear();
+            self.report.coverage.transition(transition, is_observer && was_observer);
+            if to.role == ReplicaRole::Leader {
+                node.prepared_appends.clear();
             }
             node.state = *to;
         }
@@ -65,18 +67,18 @@ impl Cluster {
         Ok(entered)
     }
 
-    /// Executes a replica's effects, and everything that follows from them at this instant.
+    /// Executes a replica's effects and handles its due timeouts, until the replica is idle.
     pub(crate) fn execute_effects(&mut self, index: usize) -> Result<(), String> {
-        for _ in 0..MAX_CALLS_AT_ONCE {
-            self.observe(index)?;
+        for _ in 0..MAX_CALLS_PER_INSTANT {
+            self.record_transitions(index)?;
             while let Some(effect) =
                 self.nodes[index].replica.as_mut().and_then(Replica::poll_effect)
             {
                 self.execute_effect(index, effect)?;
             }
             self.check_node(index)?;
-            let keeps_leading = self.fault_of(index) == Some(Fault::RemovedLeaderStays)
-                && faulty_replica::keeps_leading(&self.nodes[index]);
+            let keeps_leading = self.bug_of(index) == Some(InjectedBug::RemovedLeaderKeepsLeading)
+                && buggy_replica::keeps_leading(&self.nodes[index]);
             let (now, node) = (self.now, &mut self.nodes[index]);
             let clock = node.clock(now);
             let Some(replica) = &mut node.replica else { return Ok(()) };
@@ -86,11 +88,11 @@ impl Cluster {
             }
             replica.handle_timeout(&mut node.random, clock);
         }
-        Err(format!("node {index} spins"))
+        Err(format!("node {index} busy-loops"))
     }
 
-    /// Checks that polling an idle replica changes nothing before its deadline, and schedules its
-    /// wake-up.
+    /// Checks that polling an idle replica changes nothing before its deadline, and schedules a
+    /// timer event for that deadline.
     fn on_idle(&mut self, index: usize) -> Result<(), String> {
         let polls_early = self.rng.chance(100);
         let (now, node) = (self.now, &mut self.nodes[index]);
@@ -103,7 +105,7 @@ impl Cluster {
             _ => false,
         };
         if polls_early && deadline.is_some() && !may_send_update {
-            // An input that changes nothing makes the replica check all its timers.
+            // A no-op input makes the replica re-evaluate all its timers.
             match replica.role() {
                 ReplicaRole::Leader => replica.schedule_append(clock).expect("is the leader"),
                 _ => replica.flushed(0, &mut node.random, clock),
@@ -121,7 +123,7 @@ impl Cluster {
         let (node, replica) = (&self.nodes[index], self.nodes[index].replica.as_ref());
         check_idle(node, replica.expect("node is up"), clock)?;
         let Some(deadline) = deadline else { return Ok(()) };
-        let at = node.time(deadline, now);
+        let at = node.simulation_time(deadline, now);
         let node = &mut self.nodes[index];
         if node.timer_at.is_none_or(|timer_at| timer_at > at || timer_at <= now) {
             node.timer_at = Some(at);
@@ -132,19 +134,19 @@ impl Cluster {
 
     fn check_node(&mut self, index: usize) -> Result<(), String> {
         let now = self.now;
-        let is_persisting = self.fault != Some(Fault::VoteNotPersisted);
+        let is_persisting = self.bug != Some(InjectedBug::VoteNotPersisted);
         let node = &self.nodes[index];
-        check(node, &mut self.safety, is_persisting)?;
+        check_invariants(node, &mut self.safety, is_persisting)?;
         let Some(replica) = &node.replica else { return Ok(()) };
         let observed = observable_state(node, replica, node.clock(now));
-        check_step(node, &observed, self.cause)?;
+        check_state_change(node, &observed, self.input_kind)?;
         let state = observed.state;
         let before = self.nodes[index].observed.replace(observed);
         if before.is_some_and(|before| before.state == state) {
             return Ok(());
         }
-        if state.kind == ReplicaRole::Leader {
-            self.safety.elected(&self.nodes[index])?;
+        if state.role == ReplicaRole::Leader {
+            self.safety.check_new_leader(&self.nodes[index])?;
         }
         self.trace_event(|cluster| format!("state   {}", cluster.describe(index)));
         Ok(())
@@ -155,8 +157,8 @@ impl Cluster {
         index: usize,
         effect: ReplicaEffect,
     ) -> Result<(), String> {
-        let fault = self.fault_of(index);
-        let fails = !self.is_healed && self.rng.chance(self.plan.disk_errors);
+        let bug = self.bug_of(index);
+        let fails = !self.is_healed && self.rng.chance(self.scenario_config.disk_error_rate);
         let is_write = matches!(
             effect,
             ReplicaEffect::Persist(_)
@@ -168,18 +170,19 @@ impl Cluster {
             self.trace_event(|_| format!("disk    error at node {index}"));
             return self.crash(index);
         }
-        let effect = match fault {
-            Some(fault) => {
-                let others: Vec<_> = (0..self.nodes.len()).map(|index| voter(index, 1)).collect();
-                faulty_replica::rewrite_effect(fault, &mut self.nodes[index], &others, effect)
+        let effect = match bug {
+            Some(bug) => {
+                let all_voters: Vec<_> =
+                    (0..self.nodes.len()).map(|index| voter(index, 1)).collect();
+                buggy_replica::rewrite_effect(bug, &mut self.nodes[index], &all_voters, effect)
             }
             None => effect,
         };
         let now = self.now;
         match effect {
             ReplicaEffect::Persist(persist) => {
-                self.safety.persisted(&self.nodes[index], &persist)?;
-                if fault != Some(Fault::VoteNotPersisted)
+                self.safety.on_election_persisted(&self.nodes[index], &persist)?;
+                if bug != Some(InjectedBug::VoteNotPersisted)
                     || self.nodes[index].disk.election().is_none()
                 {
                     self.nodes[index].disk.persist(&persist);
@@ -187,7 +190,7 @@ impl Cluster {
             }
             ReplicaEffect::Send { correlation, to, request } => {
                 let node = &mut self.nodes[index];
-                if fault != Some(Fault::VoteNotPersisted) {
+                if bug != Some(InjectedBug::VoteNotPersisted) {
                     check_request(node, &request)?;
                 }
                 let (clock, timeout_ms) = (node.clock(now), node.config.request_timeout_ms);
@@ -197,7 +200,7 @@ impl Cluster {
                     if end.epoch < node.state.epoch);
                 if !is_past_epoch {
                     node.in_flight
-                        .sent(to.id, correlation, &request, clock, timeout_ms)
+                        .record_request(to.id, correlation, &request, clock, timeout_ms)
                         .map_err(|conflict| format!("node {index}: {conflict}"))?;
                 }
                 self.send(index, index_of(&to), correlation, request);
@@ -205,14 +208,14 @@ impl Cluster {
             ReplicaEffect::Reply { request, reply } => self.reply(index, request, reply)?,
             ReplicaEffect::Append(batch) => self.append(index, batch)?,
             ReplicaEffect::Flush { end_offset } => {
-                let at = now + self.rng.millis(self.plan.max_flush_ms);
+                let at = now + self.rng.millis(self.scenario_config.max_flush_ms);
                 let incarnation = self.nodes[index].incarnation;
                 self.events.push(at, Event::Flushed { node: index, incarnation, end_offset });
             }
             ReplicaEffect::Truncate { end_offset } => self.truncate(index, end_offset)?,
             ReplicaEffect::HighWatermark(offset) => {
-                Safety::check_majority_flushed(&self.nodes, &self.nodes[index], offset)?;
-                self.report.commits += self.safety.committed_at(&self.nodes[index], offset)?;
+                SafetyChecker::check_majority_flushed(&self.nodes, &self.nodes[index], offset)?;
+                self.report.commits += self.safety.on_high_watermark(&self.nodes[index], offset)?;
                 self.update_target_offset();
             }
             ReplicaEffect::OpenSnapshot(_) | ReplicaEffect::DropSnapshot => {
@@ -221,9 +224,9 @@ impl Cluster {
             ReplicaEffect::WriteSnapshot(bytes) => {
                 self.nodes[index].snapshot_bytes_received += bytes.len();
             }
-            ReplicaEffect::InstallSnapshot(id) => self.install(index, id)?,
+            ReplicaEffect::InstallSnapshot(id) => self.install_snapshot(index, id)?,
             ReplicaEffect::Deliver { from, to } => self.deliver(index, from, to)?,
-            ReplicaEffect::LoadSnapshot(id) => self.load(index, id)?,
+            ReplicaEffect::LoadSnapshot(id) => self.load_snapshot(index, id)?,
             ReplicaEffect::LeaderChanged { leader_id, epoch } => {
                 check_leader_change(&self.nodes[index], leader_id, epoch)?;
                 self.nodes[index].state_machine.leader = Some((leader_id, epoch));
@@ -245,12 +248,12 @@ impl Cluster {
         else {
             return Ok(());
         };
-        let fault = self.fault_of(index);
-        let mut result = response(&self.nodes[index], &request, reply, fault, &mut self.rng);
-        if fault != Some(Fault::VoteNotPersisted) {
+        let bug = self.bug_of(index);
+        let mut result = response(&self.nodes[index], &request, reply, bug, &mut self.rng);
+        if bug != Some(InjectedBug::VoteNotPersisted) {
             check_response(&self.nodes[index], &self.safety, &request, &result)?;
         }
-        if !self.is_healed && self.rng.chance(self.plan.error_rate) {
+        if !self.is_healed && self.rng.chance(self.scenario_config.response_error_rate) {
             inject_error(&mut result, &mut self.rng);
         }
         self.respond(index, from, incarnation, correlation, &result);

@@ -10,19 +10,19 @@ use std::collections::BTreeMap;
 struct InFlight {
     correlation: Correlation,
     request: Request,
-    sent: Monotonic,
+    sent_at: Monotonic,
 }
 
 /// Whether the replica expects a response.
 #[derive(Clone, Debug)]
-pub(crate) enum Expectation {
-    /// It expects the response to this request.
-    Yes(Request),
+pub(crate) enum ResponseStatus {
+    /// The replica expects the response to this request.
+    Expected(Request),
     /// The request may have timed out.
     MaybeTimedOut,
     /// The response is stale: another request went to the node since, or the replica has changed
     /// its role.
-    No,
+    Stale,
 }
 
 /// The in-flight requests, by the node id of their destination.
@@ -35,9 +35,9 @@ const fn is_fetch(request: &Request) -> bool {
 
 impl InFlightRequests {
     /// Records a sent request. Fails if another request is in flight to the same node, or a second
-    /// fetch to any node. Probes are exempt: a probe is abandoned when its voter change is
-    /// preempted.
-    pub(crate) fn sent(
+    /// fetch to any node. `ApiVersions` requests are exempt: the leader abandons such a request
+    /// when another voter change preempts the change that sent it.
+    pub(crate) fn record_request(
         &mut self,
         to: i32,
         correlation: Correlation,
@@ -46,7 +46,7 @@ impl InFlightRequests {
         timeout_ms: u32,
     ) -> Result<(), String> {
         let mut waiting = self.0.iter().filter(|(_, in_flight)| {
-            now.millis_since(in_flight.sent) < i64::from(timeout_ms)
+            now.millis_since(in_flight.sent_at) < i64::from(timeout_ms)
                 && !matches!(in_flight.request, Request::ApiVersions)
         });
         let conflict = waiting.find(|(node, in_flight)| {
@@ -55,7 +55,7 @@ impl InFlightRequests {
         if let Some((node, in_flight)) = conflict {
             return Err(format!("{request:?} goes to {to}, and {:?} to {node}", in_flight.request));
         }
-        self.0.insert(to, InFlight { correlation, request: request.clone(), sent: now });
+        self.0.insert(to, InFlight { correlation, request: request.clone(), sent_at: now });
         Ok(())
     }
 
@@ -65,18 +65,18 @@ impl InFlightRequests {
         correlation: Correlation,
         now: Monotonic,
         timeout_ms: u32,
-    ) -> Expectation {
+    ) -> ResponseStatus {
         let index = self.0.iter().find(|(_, in_flight)| in_flight.correlation == correlation);
-        let Some(to) = index.map(|(to, _)| *to) else { return Expectation::No };
-        let Some(in_flight) = self.0.remove(&to) else { return Expectation::No };
-        if now.millis_since(in_flight.sent) < i64::from(timeout_ms) {
-            Expectation::Yes(in_flight.request)
+        let Some(to) = index.map(|(to, _)| *to) else { return ResponseStatus::Stale };
+        let Some(in_flight) = self.0.remove(&to) else { return ResponseStatus::Stale };
+        if now.millis_since(in_flight.sent_at) < i64::from(timeout_ms) {
+            ResponseStatus::Expected(in_flight.request)
         } else {
-            Expectation::MaybeTimedOut
+            ResponseStatus::MaybeTimedOut
         }
     }
 
-    /// The requests in flight, with their ids.
+    /// The requests in flight, with their correlation ids.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (Correlation, &Request)> {
         self.0.values().map(|in_flight| (in_flight.correlation, &in_flight.request))
     }

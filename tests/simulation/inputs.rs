@@ -1,16 +1,16 @@
 //! The inputs of a replica: time, messages, I/O results, starts and crashes.
 
+use crate::buggy_replica;
 use crate::cases::StartCase;
 use crate::cluster::Cluster;
 use crate::disk::Disk;
 use crate::event::Event;
-use crate::fault::Fault;
-use crate::faulty_replica;
-use crate::in_flight::{Expectation, InFlightRequests};
-use crate::message::deliver;
-use crate::node::{Node, PendingRequest, StateMachine, directory};
+use crate::in_flight::{InFlightRequests, ResponseStatus};
+use crate::injected_bug::InjectedBug;
+use crate::message::dispatch_request;
+use crate::node::{Node, PendingRequest, StateMachine, directory_id};
 use crate::prediction::{self, Prediction};
-use crate::replica_invariants::Cause;
+use crate::replica_invariants::InputKind;
 use crate::transitions::{self, State};
 use kafka_coordination::RequestId;
 use kafka_coordination::kraft::ReplicaRole::{Candidate, Follower, Resigned, Unattached};
@@ -21,7 +21,7 @@ use kafka_coordination::{ErrorCode, Monotonic};
 
 impl Cluster {
     pub(crate) fn start(&mut self, index: usize) -> Result<(), String> {
-        let fault = self.fault_of(index);
+        let bug = self.bug_of(index);
         let (now, node) = (self.now, &mut self.nodes[index]);
         if node.replica.is_some() {
             return Ok(());
@@ -30,9 +30,9 @@ impl Cluster {
         node.pending_requests.clear();
         node.in_flight = InFlightRequests::default();
         node.state_machine = StateMachine::default();
-        node.prepared.clear();
+        node.prepared_appends.clear();
         (node.snapshot_bytes_received, node.hidden_below) = (0, 0);
-        let storage = node.disk.open(fault);
+        let storage = node.disk.open(bug);
         let clock = node.clock(now);
         let (case, state) = initial_state(node, &storage);
         let replica = Replica::start(node.config.clone(), storage, &mut node.random, clock);
@@ -46,40 +46,40 @@ impl Cluster {
     }
 
     pub(crate) fn crash(&mut self, index: usize) -> Result<(), String> {
-        let fault = self.fault_of(index);
+        let bug = self.bug_of(index);
         let (rng, node) = (&mut self.rng, &mut self.nodes[index]);
         if node.replica.take().is_none() {
             return Ok(());
         }
-        let mut lost = rng.below(node.disk.unflushed() + 1);
-        if fault == Some(Fault::LosesLastBatch) {
-            lost = (node.disk.unflushed() + 1).min(node.disk.log.len());
+        let mut lost_batches = rng.below(node.disk.unflushed_batches() + 1);
+        if bug == Some(InjectedBug::LosesLastBatch) {
+            lost_batches = (node.disk.unflushed_batches() + 1).min(node.disk.log.len());
         }
-        node.disk.lose(lost);
-        let down = rng.millis(3_000);
-        let at = if self.is_healed { self.now } else { self.now + down };
+        node.disk.drop_last_batches(lost_batches);
+        let downtime_ms = rng.millis(3_000);
+        let at = if self.is_healed { self.now } else { self.now + downtime_ms };
         self.events.push(at, Event::Start { node: index });
-        self.trace_event(|_| format!("crash   node {index}, {lost} batches lost"));
+        self.trace_event(|_| format!("crash   node {index}, {lost_batches} batches lost"));
         self.safety.check_committed_retained(&self.nodes)
     }
 
-    /// Replaces a node's disk with an empty one. Does nothing if a disk was already lost, or if the
-    /// node is in a voter set of fewer than three.
-    pub(crate) fn wipe(&mut self, index: usize) -> Result<(), String> {
+    /// Replaces a node's disk with an empty disk. Does nothing if a disk was already lost, or if
+    /// the node is in a voter set of fewer than three voters.
+    pub(crate) fn lose_disk(&mut self, index: usize) -> Result<(), String> {
         let key = self.nodes[index].key();
         let can_lose_disk = |node: &Node| {
             let control = node.disk.control_log(None);
             let voters = control.voters();
             !voters.is_voter(&key) || voters.len() >= 3
         };
-        if self.wiped_node.is_some() || !self.nodes.iter().all(can_lose_disk) {
+        if self.node_with_lost_disk.is_some() || !self.nodes.iter().all(can_lose_disk) {
             return Ok(());
         }
         self.crash(index)?;
-        self.wiped_node = Some(index);
+        self.node_with_lost_disk = Some(index);
         let node = &mut self.nodes[index];
-        node.lost_disk = Some((key, node.disk.flushed_end()));
-        node.config.quorum.local_directory_id = directory(index, 1);
+        node.lost_disk = Some((key, node.disk.flushed_end_offset()));
+        node.config.quorum.local_directory_id = directory_id(index, 1);
         node.disk = Disk::new(node.key(), VoterSet::empty());
         self.trace_event(|_| format!("disk    node {index} gets an empty disk"));
         self.safety.check_committed_retained(&self.nodes)
@@ -97,7 +97,7 @@ impl Cluster {
         self.execute_effects(index)
     }
 
-    pub(crate) fn request(
+    pub(crate) fn on_request(
         &mut self,
         from: usize,
         to: usize,
@@ -105,29 +105,29 @@ impl Cluster {
         correlation: Correlation,
         mut request: Request,
     ) -> Result<(), String> {
-        let (fault, release) =
-            (self.fault_of(to), self.nodes[from].release.min(self.nodes[to].release));
+        let (bug, release) =
+            (self.bug_of(to), self.nodes[from].release.min(self.nodes[to].release));
         let (now, node) = (self.now, &mut self.nodes[to]);
         if node.replica.is_none() {
             let error = ErrorCode::BrokerNotAvailable;
             self.respond(to, from, incarnation, correlation, &Response::Failed(error));
             return Ok(());
         }
-        if let Some(fault) = fault {
-            faulty_replica::rewrite_request(fault, node, &mut request);
+        if let Some(bug) = bug {
+            buggy_replica::rewrite_request(bug, node, &mut request);
         }
         if matches!(request, Request::EndQuorumEpoch(_)) {
-            self.cause = Cause::LeaderResponds;
+            self.input_kind = InputKind::FromLeader;
         }
-        let prediction = prediction::of_request(node, &request);
+        let prediction = prediction::predict_request(node, &request);
         let id = RequestId(self.next_request);
         self.next_request += 1;
-        let response = deliver(node, id, &request, release, now);
-        let since = node.clock(now);
+        let response = dispatch_request(node, id, &request, release, now);
+        let received_at = node.clock(now);
         let pending = PendingRequest {
             sender: Some((from, incarnation, correlation)),
             request: Some(request),
-            since,
+            received_at,
         };
         match response {
             Some(response) => self.respond(to, from, incarnation, correlation, &response),
@@ -136,15 +136,16 @@ impl Cluster {
             }
         }
         self.check_prediction(to, &prediction)?;
-        if fault == Some(Fault::CommitsByCount)
-            && let Some(offset) = faulty_replica::high_watermark_by_count(&self.nodes[to])
+        if bug == Some(InjectedBug::CommitsEarlierEpochs)
+            && let Some(offset) =
+                buggy_replica::high_watermark_ignoring_epoch_start(&self.nodes[to])
         {
             self.execute_effect(to, ReplicaEffect::HighWatermark(offset))?;
         }
         self.execute_effects(to)
     }
 
-    pub(crate) fn response(
+    pub(crate) fn on_response(
         &mut self,
         from: usize,
         to: usize,
@@ -152,42 +153,43 @@ impl Cluster {
         correlation: Correlation,
         mut response: Response,
     ) -> Result<(), String> {
-        let fault = self.fault_of(to);
+        let bug = self.bug_of(to);
         let (now, node) = (self.now, &mut self.nodes[to]);
         if node.incarnation != incarnation || node.replica.is_none() {
             return Ok(());
         }
         let (clock, timeout_ms) = (node.clock(now), node.config.request_timeout_ms);
-        if fault == Some(Fault::SkipsReplacedControlRecords) {
-            faulty_replica::hide_records(node, &mut response);
+        if bug == Some(InjectedBug::SkipsReplacedControlRecords) {
+            buggy_replica::hide_control_records(node, &mut response);
         }
-        let leader_responds = matches!(
+        let is_from_leader = matches!(
             response,
             Response::Fetch(_) | Response::FetchSnapshot(_) | Response::UpdateVoter { .. }
         );
-        if leader_responds {
-            self.cause = Cause::LeaderResponds;
+        if is_from_leader {
+            self.input_kind = InputKind::FromLeader;
         }
         let node = &mut self.nodes[to];
         match node.in_flight.record_response(correlation, clock, timeout_ms) {
-            Expectation::Yes(request) => {
-                let prediction = prediction::of_response(node, &request, &response);
+            ResponseStatus::Expected(request) => {
+                let prediction = prediction::predict_response(node, &request, &response);
                 let duplicate = response.clone();
                 node.handle_response(correlation, response, clock);
                 self.check_prediction(to, &prediction)?;
                 let node = &mut self.nodes[to];
-                if fault == Some(Fault::CountsVotesTwice)
-                    && let Some(other) = faulty_replica::other_vote(node, &duplicate)
+                if bug == Some(InjectedBug::CountsVotesTwice)
+                    && let Some(other) = buggy_replica::other_vote_request(node, &duplicate)
                 {
                     let _ = node.in_flight.record_response(other, clock, timeout_ms);
                     node.handle_response(other, duplicate, clock);
                 }
             }
-            Expectation::MaybeTimedOut => node.handle_response(correlation, response, clock),
-            Expectation::No => {
+            ResponseStatus::MaybeTimedOut => node.handle_response(correlation, response, clock),
+            ResponseStatus::Stale => {
                 let before = node.replica.as_ref().and_then(Replica::next_deadline);
-                let rewritten = fault
-                    .and_then(|fault| faulty_replica::stale_response(fault, node, from, &response));
+                let rewritten = bug.and_then(|bug| {
+                    buggy_replica::rewrite_stale_response(bug, node, from, &response)
+                });
                 if let Some((correlation, response)) = rewritten {
                     let _ = node.in_flight.record_response(correlation, clock, timeout_ms);
                     node.handle_response(correlation, response, clock);
@@ -196,8 +198,8 @@ impl Cluster {
                 node.handle_response(correlation, response, clock);
                 let replica = node.replica.as_mut().expect("node is up");
                 let entered = transitions::take();
-                let is_moved = replica.next_deadline() != before || !entered.is_empty();
-                if is_moved || replica.poll_effect().is_some() {
+                let has_changed = replica.next_deadline() != before || !entered.is_empty();
+                if has_changed || replica.poll_effect().is_some() {
                     return Err(format!("node {to} accepts a stale response"));
                 }
             }
@@ -208,20 +210,20 @@ impl Cluster {
     /// Checks a replica's state after it has handled a message.
     fn check_prediction(&mut self, index: usize, prediction: &Prediction) -> Result<(), String> {
         prediction.cases.iter().for_each(|case| self.report.coverage.message(*case));
-        let entered = self.observe(index)?;
-        if prediction.expected.is_met(&entered) {
+        let entered = self.record_transitions(index)?;
+        if prediction.expected.matches(&entered) {
             return Ok(());
         }
         Err(format!("node {index} enters {entered:?}, but {prediction:?}"))
     }
 
-    pub(crate) fn flushed(
+    pub(crate) fn on_flushed(
         &mut self,
         index: usize,
         incarnation: u64,
         end_offset: i64,
     ) -> Result<(), String> {
-        let fault = self.fault_of(index);
+        let bug = self.bug_of(index);
         let (now, node) = (self.now, &mut self.nodes[index]);
         if node.incarnation != incarnation {
             return Ok(());
@@ -230,7 +232,7 @@ impl Cluster {
         let Some(replica) = &mut node.replica else { return Ok(()) };
         // Records that were truncated meanwhile are not made durable.
         let end_offset = end_offset.min(node.disk.end_offset());
-        if fault != Some(Fault::FalseFlush) {
+        if bug != Some(InjectedBug::SkipsFlush) {
             node.disk.flush(end_offset);
         }
         replica.flushed(end_offset, &mut node.random, clock);
@@ -253,7 +255,7 @@ fn initial_state(node: &Node, storage: &Storage) -> (StartCase, State) {
     let leader = stored.and_then(ElectionState::leader_id);
     let voted = stored.and_then(ElectionState::voted_key);
     let (key, voters) = (node.key(), storage.control.voters());
-    let state = |kind, leader| State { kind, epoch, leader };
+    let state = |role, leader| State { role, epoch, leader };
     if epoch < epoch_of_log {
         return (
             StartCase::LogEpochAhead,

@@ -1,9 +1,10 @@
-//! Whole clusters of replicas on a virtual clock, network and disk, under faults of all kinds.
+//! Deterministic simulation of a metadata quorum, with a virtual clock, network and disk, and fault
+//! injection.
 //!
 //! Each seed determines one run. After every event the invariants of [`safety`] and
 //! [`replica_invariants`] are checked. After the faults end, the cluster has to make progress
-//! within a time limit; in the states that [`stuck`] lists, an [`operator`] repairs it first. All
-//! seeds together have to cover everything in [`coverage`].
+//! within a time limit; if it is in one of the known [`stuck`] states, an [`operator`] repairs it
+//! first. All seeds together have to hit every coverage point in [`coverage`].
 //!
 //! - `SIMULATION_SEEDS=100000` runs this many seeds instead of the default.
 //! - `SIMULATION_FIRST_SEED=5000` starts at that seed. The default is derived from
@@ -22,28 +23,28 @@
     reason = "a test program, which fails by panicking"
 )]
 
+mod buggy_replica;
 mod cases;
 mod clients;
 mod cluster;
 mod coverage;
-mod directed;
 mod disk;
 mod event;
-mod fault;
 mod fault_injection;
-mod faulty_replica;
 mod host;
 mod in_flight;
+mod injected_bug;
 mod inputs;
 mod message;
 mod network;
 mod node;
 mod operator;
-mod plan;
 mod prediction;
 mod replica_invariants;
 mod rng;
 mod safety;
+mod scenario_config;
+mod scripted;
 #[path = "../support/seed.rs"]
 mod seed;
 mod stuck;
@@ -52,25 +53,26 @@ mod writes;
 
 use cluster::{Cluster, Report};
 use coverage::Coverage;
-use fault::Fault;
+use injected_bug::InjectedBug;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 /// The default number of seeds.
-const SEEDS: u64 = if cfg!(debug_assertions) { 40 } else { 2_000 };
+const DEFAULT_SEEDS: u64 = if cfg!(debug_assertions) { 40 } else { 2_000 };
 
 /// The number of seeds that reach full coverage; fewer may not.
-const SEEDS_TO_COVER: u64 = 2_000;
+const SEEDS_FOR_FULL_COVERAGE: u64 = 2_000;
 
-/// At most this many of 1,000 clusters may need an operator. About 40 do; the bound is five
-/// standard deviations above that, for a sample of [`SEEDS_TO_COVER`] seeds.
-const STUCK_PER_THOUSAND: u64 = 63;
+/// At most this many of 1,000 clusters may need a repair by an operator. About 40 do; the bound is
+/// five standard deviations above that, for a sample of [`SEEDS_FOR_FULL_COVERAGE`] seeds.
+const MAX_STUCK_PER_THOUSAND: u64 = 63;
 
-/// Percentiles and their bounds, for the milliseconds until a cluster that is not stuck has a
-/// leader after the faults. The measured values are about 1,500 and 3,800.
+/// Percentiles of the election time and their upper bounds: the milliseconds from the end of the
+/// faults until a cluster that needs no repair has a leader. The measured values are about 1,500
+/// and 3,800.
 const ELECTION_PERCENTILES: [(usize, i64); 2] = [(90, 2_200), (99, 5_000)];
 
-/// The number of seeds within which a planted fault must be found.
-const SEEDS_TO_FIND: u64 = 2_000;
+/// The number of seeds within which an injected bug must be detected.
+const MAX_SEEDS_PER_BUG: u64 = 2_000;
 
 /// The number of trace lines that a failure shows.
 const TRACE_LINES: usize = 80;
@@ -81,8 +83,8 @@ fn env_number(variable: &str) -> Option<u64> {
 }
 
 /// Runs a seed. Returns its failure or its results, and the trace.
-fn run(seed: u64, fault: Option<Fault>, is_traced: bool) -> (Result<Report, String>, String) {
-    let mut cluster = Cluster::new(seed, fault, is_traced);
+fn run(seed: u64, bug: Option<InjectedBug>, is_traced: bool) -> (Result<Report, String>, String) {
+    let mut cluster = Cluster::new(seed, bug, is_traced);
     let result = match catch_unwind(AssertUnwindSafe(|| cluster.run())) {
         Ok(result) => result,
         Err(_) => Err(String::from("panicked")),
@@ -113,11 +115,11 @@ fn clusters_keep_their_invariants() {
         }
         return;
     }
-    let seeds = env_number("SIMULATION_SEEDS").unwrap_or(SEEDS);
+    let seeds = env_number("SIMULATION_SEEDS").unwrap_or(DEFAULT_SEEDS);
     let first = env_number("SIMULATION_FIRST_SEED").unwrap_or_else(|| seed::seeds(seeds).start);
-    let (mut commits, mut stuck, mut recovery) = (0, 0, 0);
+    let (mut commits, mut stuck, mut recovery_ms) = (0, 0, 0);
     let mut coverage = Coverage::default();
-    let mut elections = Vec::new();
+    let mut election_times_ms = Vec::new();
     let mut failures = Vec::new();
     for seed in first..first + seeds {
         match run(seed, None, false).0 {
@@ -125,14 +127,14 @@ fn clusters_keep_their_invariants() {
                 commits += report.commits;
                 stuck += u64::from(report.is_stuck);
                 if !report.is_stuck {
-                    recovery = recovery.max(report.recovery);
-                    elections.extend(report.election);
+                    recovery_ms = recovery_ms.max(report.recovery_ms);
+                    election_times_ms.extend(report.election_ms);
                 }
                 coverage.add(report.coverage);
             }
             Err(failure) => {
-                let what = failure.lines().next().unwrap_or_default();
-                eprintln!("simulation: seed {seed} fails: {what}");
+                let summary = failure.lines().next().unwrap_or_default();
+                eprintln!("simulation: seed {seed} fails: {summary}");
                 failures.push((seed, failure));
             }
         }
@@ -142,17 +144,17 @@ fn clusters_keep_their_invariants() {
         panic!("{}\nall seeds that fail: {seeds:?}", failure_report(*seed, failure));
     }
     eprintln!(
-        "simulation: {seeds} seeds, {commits} records committed, {stuck} needed an operator, {recovery} ms to recover at most"
+        "simulation: {seeds} seeds, {commits} records committed, {stuck} needed an operator, {recovery_ms} ms to recover at most"
     );
-    for (item, times) in coverage.all() {
-        eprintln!("simulation: {times:>9} {item}");
+    for (point, hits) in coverage.all() {
+        eprintln!("simulation: {hits:>9} {point}");
     }
-    assert!(commits > seeds, "next to nothing was committed");
+    assert!(commits > seeds, "too few records were committed");
     // Fewer seeds are too small a sample for percentages.
-    if seeds >= SEEDS_TO_COVER {
-        check_elections(elections);
+    if seeds >= SEEDS_FOR_FULL_COVERAGE {
+        check_election_times(election_times_ms);
         assert!(
-            stuck * 1_000 <= seeds * STUCK_PER_THOUSAND,
+            stuck * 1_000 <= seeds * MAX_STUCK_PER_THOUSAND,
             "{stuck} of {seeds} clusters were stuck"
         );
         // This checks the simulation, not the crate: other seeds may miss the rarest cases.
@@ -161,10 +163,10 @@ fn clusters_keep_their_invariants() {
     }
 }
 
-fn check_elections(mut elections: Vec<i64>) {
-    elections.sort_unstable();
+fn check_election_times(mut election_times_ms: Vec<i64>) {
+    election_times_ms.sort_unstable();
     for (percent, bound) in ELECTION_PERCENTILES {
-        let time = elections[elections.len() * percent / 100];
+        let time = election_times_ms[election_times_ms.len() * percent / 100];
         eprintln!("simulation: {percent} % of the clusters have a leader after {time} ms");
         assert!(time <= bound, "{percent} % of the elections take up to {time} ms, not {bound}");
     }
@@ -175,59 +177,60 @@ fn equal_seeds_give_equal_runs() {
     for seed in [3, 4] {
         let [first, second] = [(); 2].map(|()| {
             let mut cluster = Cluster::new(seed, None, true);
-            cluster.run().expect("the run is sound");
+            cluster.run().expect("no invariant is violated");
             cluster.trace()
         });
         assert!(first == second, "seed {seed} is not deterministic");
     }
 }
 
-/// Asserts that some seed detects the planted `fault`; otherwise the simulation would miss a
-/// similar bug in the crate. A debug build is slow, so it starts at `known_seed`, which detects it.
-fn assert_detects(fault: Fault, known_seed: u64) {
+/// Asserts that some seed detects the injected `bug`; otherwise the simulation would miss a similar
+/// bug in the crate. A debug build is slow, so it starts at `known_seed`, which is known to detect
+/// the bug.
+fn assert_detects(bug: InjectedBug, known_seed: u64) {
     let first = if cfg!(debug_assertions) { known_seed } else { 0 };
-    let mut seeds = (first..SEEDS_TO_FIND).chain(0..first);
+    let mut seeds = (first..MAX_SEEDS_PER_BUG).chain(0..first);
     let found =
-        seeds.find_map(|seed| run(seed, Some(fault), false).0.err().map(|failure| (seed, failure)));
+        seeds.find_map(|seed| run(seed, Some(bug), false).0.err().map(|failure| (seed, failure)));
     let Some((seed, failure)) = found else {
-        panic!("{fault:?} is not found in {SEEDS_TO_FIND} seeds");
+        panic!("{bug:?} is not found in {MAX_SEEDS_PER_BUG} seeds");
     };
-    let what: String = failure.chars().take(200).collect();
-    eprintln!("simulation: {fault:?} is found by seed {seed}: {what}");
+    let summary: String = failure.chars().take(200).collect();
+    eprintln!("simulation: {bug:?} is found by seed {seed}: {summary}");
 }
 
-macro_rules! planted {
-    ($($name:ident: $fault:ident at $seed:literal,)*) => {
+macro_rules! bug_detection_tests {
+    ($($name:ident: $bug:ident at $seed:literal,)*) => {
         $(
             #[test]
             fn $name() {
-                assert_detects(Fault::$fault, $seed);
+                assert_detects(InjectedBug::$bug, $seed);
             }
         )*
     };
 }
 
-planted! {
+bug_detection_tests! {
     finds_a_vote_that_is_not_persisted: VoteNotPersisted at 1,
-    finds_an_acknowledgement_before_flush: FalseFlush at 4,
-    finds_a_truncation_that_does_not_happen: NotTruncated at 6,
+    finds_an_acknowledgement_before_flush: SkipsFlush at 4,
+    finds_a_skipped_truncation: SkipsTruncation at 6,
     finds_voters_that_are_stale_after_a_restart: StaleVoters at 72,
     finds_a_log_that_loses_its_last_batch: LosesLastBatch at 38,
     finds_a_snapshot_that_is_not_installed: SnapshotKeepsLog at 0,
-    finds_votes_that_are_always_granted: AlwaysGrants at 4,
+    finds_votes_that_are_always_granted: AlwaysGrantsVotes at 4,
     finds_votes_that_are_granted_to_shorter_logs: GrantsToShorterLogs at 11,
     finds_a_vote_that_counts_twice: CountsVotesTwice at 7,
     finds_a_vote_of_an_earlier_epoch_that_counts: CountsOldVotes at 18,
-    finds_a_leader_that_leads_again_after_a_restart: LeadsAgain at 6,
-    finds_a_high_watermark_that_runs_ahead: HighWatermarkAhead at 6,
+    finds_a_leader_that_reuses_its_epoch_after_a_restart: ReusesEpochAfterRestart at 6,
+    finds_a_high_watermark_above_the_committed_offset: InflatesHighWatermark at 6,
     finds_an_inflated_fetch_offset: InflatesFetchOffset at 4,
-    finds_an_observer_counted_for_the_high_watermark: ObserversCount at 6,
-    finds_a_fetch_of_another_directory_that_counts: OtherDirectoryCounts at 56,
-    finds_a_commit_of_an_earlier_epoch_by_count: CommitsByCount at 4,
+    finds_an_observer_counted_for_the_high_watermark: CountsObserverFetches at 6,
+    finds_a_fetch_counted_despite_another_directory_id: IgnoresDirectoryId at 56,
+    finds_a_commit_before_the_leaders_epoch_is_committed: CommitsEarlierEpochs at 4,
     finds_a_truncation_of_committed_records: TruncatesCommitted at 38,
     finds_a_delivery_of_uncommitted_records: DeliversUncommitted at 3,
     finds_an_accepted_stale_fetch_response: AcceptsStaleRecords at 313,
     finds_control_records_skipped_after_a_truncation: SkipsReplacedControlRecords at 15,
     finds_a_change_of_two_voters_at_once: TwoVotersAtOnce at 8,
-    finds_a_removed_leader_that_stays: RemovedLeaderStays at 8,
+    finds_a_removed_leader_that_does_not_resign: RemovedLeaderKeepsLeading at 8,
 }

@@ -1,8 +1,9 @@
-//! Passes requests to a replica, and converts its replies to responses.
+//! Passes requests to a replica, and converts each `Reply` of the replica to the `Response` that
+//! its peer receives.
 
+use crate::buggy_replica::high_watermark_ignoring_epoch_start;
 use crate::disk::control_records;
-use crate::fault::Fault;
-use crate::faulty_replica::high_watermark_by_count;
+use crate::injected_bug::InjectedBug;
 use crate::node::{LISTENER, Node, Release};
 use crate::rng::Rng;
 use bytes::Bytes;
@@ -23,7 +24,7 @@ pub(crate) const SNAPSHOT_SIZE: usize = 2_500;
 
 /// Passes a request to a replica. Returns the response if the host handles the request itself
 /// (`ApiVersions`).
-pub(crate) fn deliver(
+pub(crate) fn dispatch_request(
     node: &mut Node,
     id: RequestId,
     request: &Request,
@@ -36,10 +37,10 @@ pub(crate) fn deliver(
         cluster_id: Some("cluster"),
         is_metadata_partition: true,
         version: match (release, request) {
-            (Release::New | Release::Kafka, _) => 18,
+            (Release::ThisCrate | Release::LatestKafka, _) => 18,
             (Release::WithoutPreVotes, _) => 17,
-            (Release::WithoutDirectories, Request::Fetch(_)) => 16,
-            (Release::WithoutDirectories, _) => 0,
+            (Release::WithoutDirectoryIds, Request::Fetch(_)) => 16,
+            (Release::WithoutDirectoryIds, _) => 0,
         },
         listener: listener.clone(),
     };
@@ -119,11 +120,11 @@ pub(crate) fn deliver(
 pub(crate) fn downgraded(request: Request, release: Release) -> Option<Request> {
     let without_directory_id = |key: ReplicaKey| ReplicaKey::without_directory(key.id);
     Some(match (release, request) {
-        (Release::New | Release::Kafka, request) => request,
+        (Release::ThisCrate | Release::LatestKafka, request) => request,
         (_, Request::Vote(vote)) if vote.is_pre_vote => return None,
         (_, Request::Fetch(mut fetch)) => {
             fetch.high_watermark = KnownHighWatermark::Unsupported;
-            if release == Release::WithoutDirectories {
+            if release == Release::WithoutDirectoryIds {
                 fetch.replica = without_directory_id(fetch.replica);
             }
             Request::Fetch(fetch)
@@ -134,51 +135,52 @@ pub(crate) fn downgraded(request: Request, release: Release) -> Option<Request> 
             Request::EndQuorumEpoch(end)
         }
         (Release::WithoutPreVotes, request) => request,
-        (Release::WithoutDirectories, Request::Vote(mut vote)) => {
+        (Release::WithoutDirectoryIds, Request::Vote(mut vote)) => {
             (vote.voter, vote.candidate) = (None, without_directory_id(vote.candidate));
             Request::Vote(vote)
         }
-        (Release::WithoutDirectories, Request::BeginQuorumEpoch(mut begin)) => {
+        (Release::WithoutDirectoryIds, Request::BeginQuorumEpoch(mut begin)) => {
             (begin.voter, begin.leader_endpoints) = (None, Endpoints::empty());
             Request::BeginQuorumEpoch(begin)
         }
-        (Release::WithoutDirectories, Request::EndQuorumEpoch(mut end)) => {
+        (Release::WithoutDirectoryIds, Request::EndQuorumEpoch(mut end)) => {
             end.leader_endpoints = Endpoints::empty();
             end.preferred_candidates.iter_mut().for_each(|key| *key = without_directory_id(*key));
             Request::EndQuorumEpoch(end)
         }
-        (Release::WithoutDirectories, Request::FetchSnapshot(mut fetch)) => {
+        (Release::WithoutDirectoryIds, Request::FetchSnapshot(mut fetch)) => {
             fetch.replica = without_directory_id(fetch.replica);
             Request::FetchSnapshot(fetch)
         }
-        (Release::WithoutDirectories, _) => return None,
+        (Release::WithoutDirectoryIds, _) => return None,
     })
 }
 
 /// Injects a random top-level or partition-level error into a response.
 pub(crate) fn inject_error(response: &mut Response, rng: &mut Rng) {
-    const REASONS: [ErrorCode; 5] = [
+    const INJECTED_ERRORS: [ErrorCode; 5] = [
         ErrorCode::InvalidRequest,
         ErrorCode::BrokerNotAvailable,
         ErrorCode::InvalidVoterKey,
         ErrorCode::UnknownServerError,
         ErrorCode::UnsupportedVersion,
     ];
-    fn set_error<T>(result: &mut Answer<T>, reason: ErrorCode, is_top_level: bool) {
+    fn set_error<T>(result: &mut Answer<T>, injected_error: ErrorCode, is_top_level: bool) {
         match result.partition.as_mut().filter(|_| !is_top_level) {
-            Some(partition) => partition.error = reason,
-            None => *result = Answer::failed(reason),
+            Some(partition) => partition.error = injected_error,
+            None => *result = Answer::failed(injected_error),
         }
     }
-    let (reason, is_top_level) = (REASONS[rng.below(REASONS.len())], rng.chance(300));
+    let (injected_error, is_top_level) =
+        (INJECTED_ERRORS[rng.below(INJECTED_ERRORS.len())], rng.chance(300));
     match response {
-        Response::Vote(result) => set_error(result, reason, is_top_level),
+        Response::Vote(result) => set_error(result, injected_error, is_top_level),
         Response::BeginQuorumEpoch(result) | Response::EndQuorumEpoch(result) => {
-            set_error(result, reason, is_top_level);
+            set_error(result, injected_error, is_top_level);
         }
-        Response::Fetch(result) => set_error(result, reason, is_top_level),
-        Response::FetchSnapshot(result) => set_error(result, reason, is_top_level),
-        Response::UpdateVoter { error, .. } => *error = reason,
+        Response::Fetch(result) => set_error(result, injected_error, is_top_level),
+        Response::FetchSnapshot(result) => set_error(result, injected_error, is_top_level),
+        Response::UpdateVoter { error, .. } => *error = injected_error,
         _ => {}
     }
 }
@@ -202,22 +204,23 @@ fn with_body<T, U>(response: Answer<T>, body: impl FnOnce(T) -> U) -> Answer<U> 
     Answer { error: response.error, partition, nodes: response.nodes }
 }
 
-fn code(result: &Result<(), ChangeError>) -> ErrorCode {
+fn error_code(result: &Result<(), ChangeError>) -> ErrorCode {
     result.as_ref().map_or_else(ChangeError::code, |()| ErrorCode::None)
 }
 
-/// Converts a replica's `Reply` to a `Response`, by reading the records or snapshot bytes it names.
+/// Converts a `Reply` to a `Response`, by reading the records or snapshot bytes that it refers to.
 pub(crate) fn response(
     node: &Node,
     request: &Request,
     reply: Reply,
-    fault: Option<Fault>,
+    bug: Option<InjectedBug>,
     rng: &mut Rng,
 ) -> Response {
     match reply {
         Reply::Vote(mut response) => {
             if let Some(partition) = &mut response.partition {
-                let grants = fault == Some(Fault::AlwaysGrants) && partition.error.is_none();
+                let grants =
+                    bug == Some(InjectedBug::AlwaysGrantsVotes) && partition.error.is_none();
                 partition.body |= grants;
             }
             Response::Vote(response)
@@ -232,10 +235,11 @@ pub(crate) fn response(
                 log.take(capacity).map(encoded).collect()
             });
             let mut high_watermark = body.high_watermark;
-            if fault == Some(Fault::CommitsByCount) {
-                high_watermark = high_watermark.or_else(|| high_watermark_by_count(node));
+            if bug == Some(InjectedBug::CommitsEarlierEpochs) {
+                high_watermark =
+                    high_watermark.or_else(|| high_watermark_ignoring_epoch_start(node));
             }
-            if fault == Some(Fault::HighWatermarkAhead) && high_watermark.is_some() {
+            if bug == Some(InjectedBug::InflatesHighWatermark) && high_watermark.is_some() {
                 high_watermark = Some(node.disk.end_offset());
             }
             let FetchedRecords { log_start_offset, diverging, snapshot, .. } = body;
@@ -247,12 +251,12 @@ pub(crate) fn response(
             FetchedSnapshot { snapshot, size, position, bytes: Bytes::from(vec![7; length]) }
         })),
         Reply::VoterChange { result, leader } => match request {
-            Request::AddVoter(_) => Response::AddVoter(code(&result)),
-            Request::RemoveVoter(_) => Response::RemoveVoter(code(&result)),
+            Request::AddVoter(_) => Response::AddVoter(error_code(&result)),
+            Request::RemoveVoter(_) => Response::RemoveVoter(error_code(&result)),
             _ => {
                 let leader = leader.expect("the response to an update names the leader");
                 Response::UpdateVoter {
-                    error: code(&result),
+                    error: error_code(&result),
                     leader_id: Some(leader.id).filter(|id| *id >= 0),
                     epoch: leader.epoch,
                     leader_endpoints: leader

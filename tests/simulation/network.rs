@@ -1,4 +1,5 @@
-//! Messages in transit: lost, delayed or duplicated, in versions that both sides support.
+//! The simulated network. It loses, delays and duplicates messages, and downgrades requests to a
+//! version that both nodes support.
 
 use crate::cluster::Cluster;
 use crate::event::Event;
@@ -23,7 +24,7 @@ impl Cluster {
             let failed = Response::Failed(ErrorCode::UnsupportedVersion);
             return self.respond(to, from, incarnation, correlation, &failed);
         };
-        for at in self.arrivals(from, to) {
+        for at in self.arrival_times(from, to) {
             let request = request.clone();
             self.events.push(at, Event::Request { from, to, incarnation, correlation, request });
         }
@@ -37,26 +38,28 @@ impl Cluster {
         correlation: Correlation,
         response: &Response,
     ) {
-        for at in self.arrivals(from, to) {
+        for at in self.arrival_times(from, to) {
             let response = response.clone();
             self.events.push(at, Event::Response { from, to, incarnation, correlation, response });
         }
     }
 
     /// The arrival times of a message: none if it is lost, two if it is duplicated.
-    fn arrivals(&mut self, from: usize, to: usize) -> Vec<i64> {
-        let plan = &self.plan;
+    fn arrival_times(&mut self, from: usize, to: usize) -> Vec<i64> {
+        let scenario_config = &self.scenario_config;
         if self.is_healed {
-            return vec![self.now + 1 + self.rng.millis(plan.max_delay_ms)];
+            return vec![self.now + 1 + self.rng.millis(scenario_config.max_delay_ms)];
         }
-        if self.partitions.contains(&(from, to)) || self.rng.chance(plan.loss_rate) {
+        if self.partitions.contains(&(from, to))
+            || self.rng.chance(scenario_config.message_loss_rate)
+        {
             return Vec::new();
         }
-        let times = if self.rng.chance(plan.duplication_rate) { 2 } else { 1 };
+        let copies = if self.rng.chance(scenario_config.duplication_rate) { 2 } else { 1 };
         let mut at = || {
             let factor = if self.rng.chance(50) { 20 } else { 1 };
-            self.now + 1 + self.rng.millis(plan.max_delay_ms) * factor
+            self.now + 1 + self.rng.millis(scenario_config.max_delay_ms) * factor
         };
-        (0..times).map(|_| at()).collect()
+        (0..copies).map(|_| at()).collect()
     }
 }

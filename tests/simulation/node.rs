@@ -20,28 +20,28 @@ pub(crate) const LISTENER: &str = "CONTROLLER";
 /// A request that awaits a replica's response.
 #[derive(Clone, Debug)]
 pub(crate) struct PendingRequest {
-    /// The sender, its incarnation and the correlation id; `None` for the administrator.
+    /// The sender's index, its incarnation and the correlation id; `None` for the admin client.
     pub(crate) sender: Option<(usize, u64, Correlation)>,
-    /// The request; `None` for the administrator's voter change.
+    /// The request; `None` for a voter change of the admin client.
     pub(crate) request: Option<Request>,
     /// The arrival time, on the replica's clock.
-    pub(crate) since: Monotonic,
+    pub(crate) received_at: Monotonic,
 }
 
 /// The state machine of a node.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct StateMachine {
-    /// The next offset that it needs.
+    /// The offset of the next record to apply.
     pub(crate) next_offset: i64,
-    /// The digest of the records that it has applied.
+    /// The digest of the applied records.
     pub(crate) digest: u64,
-    /// The last leader that it was notified of.
+    /// The leader id and epoch of the last leader change notification.
     pub(crate) leader: Option<(Option<i32>, i32)>,
 }
 
-/// The replica's state at its last check, in this incarnation.
+/// The replica's state at its last invariant check since the node started.
 #[derive(Clone, Debug)]
-pub(crate) struct Observed {
+pub(crate) struct ObservedState {
     pub(crate) state: State,
     /// The number of transitions so far.
     pub(crate) generation: u64,
@@ -55,18 +55,18 @@ pub(crate) struct Observed {
     pub(crate) fetch_deadline: Option<Monotonic>,
 }
 
-/// The protocol versions that a node supports, and whether it behaves like Kafka where the crate
-/// deviates.
+/// The software release of a node: the protocol versions that it supports, and whether it behaves
+/// like Apache Kafka where this crate deviates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Release {
     /// Versions without directory ids and endpoints (before KIP-853).
-    WithoutDirectories,
+    WithoutDirectoryIds,
     /// Versions without pre-votes (KIP-996) and without high watermarks in fetches (KIP-1166).
     WithoutPreVotes,
     /// The latest versions, with Kafka's behaviour. The two older releases also behave like Kafka.
-    Kafka,
+    LatestKafka,
     /// The latest versions, with the crate's behaviour.
-    New,
+    ThisCrate,
 }
 
 pub(crate) struct Node {
@@ -80,33 +80,33 @@ pub(crate) struct Node {
     /// The number of times that the node has started.
     pub(crate) incarnation: u64,
     pub(crate) random: Pcg64Mcg,
-    /// The drift of its clock in parts per million, and its origin.
-    pub(crate) skew: i64,
-    pub(crate) origin: i64,
-    /// Wake-ups and messages are delayed until this time.
+    /// The drift of the node's clock in parts per million, and the clock's value at time 0.
+    pub(crate) clock_drift_ppm: i64,
+    pub(crate) clock_origin_ms: i64,
+    /// Timer events and messages are delayed until this time.
     pub(crate) paused_until: i64,
     pub(crate) pending_requests: BTreeMap<RequestId, PendingRequest>,
     pub(crate) in_flight: InFlightRequests,
     pub(crate) state_machine: StateMachine,
     /// The first and last offset of each `prepare_append` call whose records are not appended yet.
-    pub(crate) prepared: Vec<(i64, i64)>,
+    pub(crate) prepared_appends: Vec<(i64, i64)>,
     /// The number of snapshot bytes received so far.
     pub(crate) snapshot_bytes_received: usize,
     /// The simulation time at which `handle_timeout` is called next.
     pub(crate) timer_at: Option<i64>,
-    /// The state after the transitions of this incarnation, and the count of transitions.
+    /// The state after the last recorded transition, and the transition count since the start.
     pub(crate) state: State,
     pub(crate) generation: u64,
-    /// `None` before the first check of this incarnation.
-    pub(crate) observed: Option<Observed>,
-    /// For a faulty node: the batches whose control records are hidden from its replica, and the
-    /// offset below which they are hidden.
+    /// `None` between the node's start and its first invariant check.
+    pub(crate) observed: Option<ObservedState>,
+    /// For `InjectedBug::SkipsReplacedControlRecords`: the batches whose control records are hidden
+    /// from the replica, and the offset below which they are hidden.
     pub(crate) hidden_batches: BTreeMap<i64, LogBatch>,
     pub(crate) hidden_below: i64,
 }
 
 /// The directory id of a node's `disk`th disk, counted from 0.
-pub(crate) fn directory(index: usize, disk: u32) -> DirectoryId {
+pub(crate) fn directory_id(index: usize, disk: u32) -> DirectoryId {
     let bits = 0xd000_0000_0000_0000_0000_0000_0000_0001_u128;
     DirectoryId::from_u128(bits + index as u128 + (u128::from(disk) << 32)).expect("not zero")
 }
@@ -117,7 +117,7 @@ pub(crate) fn id(index: usize) -> i32 {
 
 /// The replica key of a node on its first disk.
 pub(crate) fn key(index: usize) -> ReplicaKey {
-    ReplicaKey::new(id(index), directory(index, 0))
+    ReplicaKey::new(id(index), directory_id(index, 0))
 }
 
 pub(crate) fn endpoints(index: usize, listeners: usize) -> Endpoints {
@@ -145,13 +145,13 @@ pub(crate) fn static_voter(index: usize) -> VoterNode {
 
 /// The index of the node at an address.
 pub(crate) fn index_of(address: &Address) -> usize {
-    address.host.as_str()[1..].parse().expect("addresses are made here")
+    address.host.as_str()[1..].parse().expect("a host name is `n` and the node index")
 }
 
 pub(crate) fn config(index: usize, nodes: usize, listeners: usize) -> ReplicaConfig {
     let quorum = QuorumConfig {
         local_id: Some(id(index)),
-        local_directory_id: directory(index, 0),
+        local_directory_id: directory_id(index, 0),
         local_endpoints: endpoints(index, listeners),
         supported_versions: SupportedVersions::ALL,
         election_timeout_ms: 1_000,
@@ -172,13 +172,15 @@ pub(crate) fn config(index: usize, nodes: usize, listeners: usize) -> ReplicaCon
 impl Node {
     /// The node's clock at simulation time `now`.
     pub(crate) fn clock(&self, now: i64) -> Monotonic {
-        Monotonic::from_millis(self.origin + now + now * self.skew / 1_000_000)
+        Monotonic::from_millis(self.clock_origin_ms + now + now * self.clock_drift_ppm / 1_000_000)
     }
 
     /// The first simulation time at which the node's clock shows `clock`.
-    pub(crate) fn time(&self, clock: Monotonic, now: i64) -> i64 {
+    pub(crate) fn simulation_time(&self, clock: Monotonic, now: i64) -> i64 {
         let wait = clock.millis_since(self.clock(now));
-        now + (wait * 1_000_000).div_euclid(1_000_000 + self.skew).max(i64::from(wait > 0))
+        now + (wait * 1_000_000)
+            .div_euclid(1_000_000 + self.clock_drift_ppm)
+            .max(i64::from(wait > 0))
     }
 
     pub(crate) fn id(&self) -> i32 {
@@ -187,7 +189,7 @@ impl Node {
 
     /// Whether the node behaves like Kafka where the crate deviates.
     pub(crate) fn behaves_like_kafka(&self) -> bool {
-        self.release != Release::New
+        self.release != Release::ThisCrate
     }
 
     /// Whether the node rejects pre-votes in its epoch even if the leader is gone. Kafka's follower
@@ -202,7 +204,7 @@ impl Node {
         self.config.quorum.local_key().expect("it has an id")
     }
 
-    /// Whether it is a voter according to its own log.
+    /// Whether the node is a voter according to its own log.
     pub(crate) fn is_voter(&self) -> bool {
         let voters = self.replica.as_ref().map(|replica| replica.control_log().voters());
         voters.is_some_and(|voters| voters.is_voter(&self.key()))

@@ -1,17 +1,18 @@
-//! How an operator repairs a stuck cluster, following the docs of `Replica::is_observer`.
+//! How an operator repairs a cluster that makes no progress, following the docs of
+//! `Replica::is_observer`.
 
 use crate::cluster::Cluster;
 use crate::disk::Disk;
-use crate::node::directory;
-use crate::stuck::Stuck;
+use crate::node::directory_id;
+use crate::stuck::StuckReason;
 use kafka_coordination::kraft::voters::VoterSet;
 
 impl Cluster {
-    pub(crate) fn repair(&mut self, stuck: Stuck) -> Result<(), String> {
+    pub(crate) fn repair(&mut self, stuck: StuckReason) -> Result<(), String> {
         match stuck {
-            Stuck::Removed(removed) => self.copy_log(removed),
-            Stuck::AheadOfLeaderEpoch(nodes) => self.replace_disks(&nodes),
-            Stuck::PreVotesRejected(nodes) => {
+            StuckReason::LeaderRemovedItself(removed) => self.copy_log(removed),
+            StuckReason::AheadOfLeaderEpoch(nodes) => self.replace_disks(&nodes),
+            StuckReason::PreVotesRejected(nodes) => {
                 nodes.into_iter().try_for_each(|node| self.crash(node))
             }
         }
@@ -29,12 +30,12 @@ impl Cluster {
         Ok(())
     }
 
-    /// These nodes restart with empty disks, after all of them have stopped.
+    /// Crashes these nodes, and gives them empty disks to restart with.
     fn replace_disks(&mut self, nodes: &[usize]) -> Result<(), String> {
         for &index in nodes {
             self.crash(index)?;
             let node = &mut self.nodes[index];
-            node.config.quorum.local_directory_id = directory(index, 2);
+            node.config.quorum.local_directory_id = directory_id(index, 2);
             node.disk = Disk::new(node.key(), VoterSet::empty());
             self.trace_event(|_| format!("disk    node {index} gets an empty disk"));
         }

@@ -1,9 +1,9 @@
-//! The expected effect of a message on the epoch and the leader, derived from the receiver's public
+//! Predicts how a message changes the receiver's epoch and leader, from the receiver's public
 //! state.
 //!
 //! This is a second implementation of the common response handling (Kafka's
-//! `maybeHandleCommonResponse`). Its cases count for coverage, and the replica's transitions are
-//! checked against it.
+//! `maybeHandleCommonResponse`). Each of its branches is a coverage point, and the replica's
+//! transitions are checked against its predictions.
 
 use crate::cases::{MessageCase, MessageEffect, MessageKind};
 use crate::node::{LISTENER, Node};
@@ -17,9 +17,9 @@ use kafka_coordination::kraft::voters::{Endpoints, ListenerName};
 /// The first transition that the replica must make.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ExpectedTransition {
-    /// It stays in its state.
+    /// The replica stays in its state.
     Stays,
-    /// It enters this state.
+    /// The replica enters this state.
     Enters(State),
     /// The transition depends on more than the epoch and its leader, so it is not checked.
     Unchecked,
@@ -63,7 +63,7 @@ impl<'a> Receiver<'a> {
         epoch: i32,
         endpoints: usize,
     ) -> (MessageEffect, ExpectedTransition) {
-        let enters = |kind| ExpectedTransition::Enters(State { kind, epoch, leader });
+        let enters = |role| ExpectedTransition::Enters(State { role, epoch, leader });
         if epoch > self.state.epoch {
             return match leader {
                 Some(_) if endpoints > 0 => (MessageEffect::NewLeader, enters(Follower)),
@@ -72,42 +72,50 @@ impl<'a> Receiver<'a> {
             };
         }
         match (leader, self.state.leader) {
-            (Some(_), None) if endpoints > 0 => (MessageEffect::Leader, enters(Follower)),
+            (Some(_), None) if endpoints > 0 => (MessageEffect::LeaderLearned, enters(Follower)),
             (Some(_), None) => (MessageEffect::LeaderWithoutEndpoints, enters(Unattached)),
-            (Some(named), Some(known)) if named == known && endpoints > self.endpoints => {
-                (MessageEffect::Endpoints, enters(Follower))
+            (Some(reported_leader), Some(known_leader))
+                if reported_leader == known_leader && endpoints > self.endpoints =>
+            {
+                (MessageEffect::EndpointsLearned, enters(Follower))
             }
-            _ => (MessageEffect::Nothing, ExpectedTransition::Stays),
+            _ => (MessageEffect::NoChange, ExpectedTransition::Stays),
         }
     }
 
-    fn common(&self, error: ErrorCode, leader: Option<i32>, epoch: i32, sent: usize) -> Prediction {
-        // A replica ignores a response that names the replica itself as the leader.
+    fn common_response_handling(
+        &self,
+        error: ErrorCode,
+        leader: Option<i32>,
+        epoch: i32,
+        sent_endpoints: usize,
+    ) -> Prediction {
+        // A replica ignores a leader id in a response that equals its own id.
         let leader = leader.filter(|leader| *leader != self.local_id);
         let in_voter_set = leader.map_or(0, |leader| self.voter_endpoint_count(leader));
-        let endpoints = if sent == 0 { in_voter_set } else { sent };
+        let endpoints = if sent_endpoints == 0 { in_voter_set } else { sent_endpoints };
         let mut cases = Vec::new();
-        if sent == 0 && in_voter_set > 0 {
-            cases.push(MessageCase::EndpointsOfVoters);
+        if sent_endpoints == 0 && in_voter_set > 0 {
+            cases.push(MessageCase::EndpointsFromVoterSet);
         }
-        let of_error = match error {
+        let error_case = match error {
             ErrorCode::UnknownLeaderEpoch => Some(MessageCase::UnknownLeaderEpoch),
-            ErrorCode::FencedLeaderEpoch => Some(MessageCase::Fenced),
+            ErrorCode::FencedLeaderEpoch => Some(MessageCase::FencedLeaderEpoch),
             ErrorCode::NotLeaderOrFollower => Some(MessageCase::NotLeader),
             _ => None,
         };
-        cases.extend(of_error);
+        cases.extend(error_case);
         if epoch < self.state.epoch {
             cases.push(MessageCase::OldEpoch);
             return Prediction { cases, expected: ExpectedTransition::Stays };
         }
-        if of_error == Some(MessageCase::UnknownLeaderEpoch) {
+        if error_case == Some(MessageCase::UnknownLeaderEpoch) {
             return Prediction { cases, expected: ExpectedTransition::Stays };
         }
         if epoch > self.state.epoch {
             cases.push(MessageCase::NewEpoch);
         }
-        if epoch > self.state.epoch || of_error.is_some() {
+        if epoch > self.state.epoch || error_case.is_some() {
             let (effect, expected) = self.message_effect(leader, epoch, endpoints);
             cases.push(MessageCase::MessageEffect(MessageKind::Response, effect));
             return Prediction { cases, expected };
@@ -116,27 +124,29 @@ impl<'a> Receiver<'a> {
             cases.push(case);
             Prediction { cases: std::mem::take(&mut cases), expected }
         };
-        let follows = State { kind: Follower, epoch, leader };
+        let follower_state = State { role: Follower, epoch, leader };
         let lacks_endpoints = endpoints == 0;
         let case = if error.is_none() {
-            MessageCase::NamesLeader
+            MessageCase::SuccessWithNewLeader
         } else {
-            MessageCase::FailsAndNamesLeader
+            MessageCase::ErrorWithNewLeader
         };
         match (leader, self.state.leader) {
             (Some(_), None) if lacks_endpoints => {
                 return predict(
                     case,
-                    ExpectedTransition::Enters(State { kind: Unattached, ..follows }),
+                    ExpectedTransition::Enters(State { role: Unattached, ..follower_state }),
                 );
             }
-            (Some(_), None) => return predict(case, ExpectedTransition::Enters(follows)),
-            (Some(named), Some(known))
-                if named == known && self.state.kind == Unattached && !lacks_endpoints =>
+            (Some(_), None) => return predict(case, ExpectedTransition::Enters(follower_state)),
+            (Some(reported_leader), Some(known_leader))
+                if reported_leader == known_leader
+                    && self.state.role == Unattached
+                    && !lacks_endpoints =>
             {
                 return predict(
                     MessageCase::LeaderEndpointsLearned,
-                    ExpectedTransition::Enters(follows),
+                    ExpectedTransition::Enters(follower_state),
                 );
             }
             _ => {}
@@ -163,11 +173,16 @@ impl<'a> Receiver<'a> {
         let Some(partition) = &response.partition else {
             return Prediction { cases: Vec::new(), expected: ExpectedTransition::Stays };
         };
-        let sent = partition.leader_id.map_or_else(Endpoints::empty, |leader| {
+        let sent_endpoints = partition.leader_id.map_or_else(Endpoints::empty, |leader| {
             let nodes = response.nodes.iter().map(|node| (node.id, node.host.as_str(), node.port));
             Endpoints::from_response(&ListenerName::new(LISTENER), leader, nodes)
         });
-        self.common(partition.error, partition.leader_id, partition.epoch, sent.len())
+        self.common_response_handling(
+            partition.error,
+            partition.leader_id,
+            partition.epoch,
+            sent_endpoints.len(),
+        )
     }
 
     fn without_partition(error: ErrorCode) -> Prediction {
@@ -178,16 +193,16 @@ impl<'a> Receiver<'a> {
 }
 
 /// The expected effect of the response to a request in flight.
-pub(crate) fn of_response(node: &Node, request: &Request, response: &Response) -> Prediction {
+pub(crate) fn predict_response(node: &Node, request: &Request, response: &Response) -> Prediction {
     let receiver = Receiver::new(node);
     let unchecked = Prediction { cases: Vec::new(), expected: ExpectedTransition::Unchecked };
     match response {
         _ if matches!(request, Request::ApiVersions) => unchecked,
         Response::Failed(error) | Response::Vote(Answer { error, .. })
-            if *error == ErrorCode::UnsupportedVersion && receiver.state.kind == Prospective =>
+            if *error == ErrorCode::UnsupportedVersion && receiver.state.role == Prospective =>
         {
             let epoch = receiver.state.epoch + 1;
-            let candidate = State { kind: Candidate, epoch, leader: None };
+            let candidate = State { role: Candidate, epoch, leader: None };
             Prediction {
                 cases: vec![MessageCase::PreVoteUnsupported],
                 expected: ExpectedTransition::Enters(candidate),
@@ -201,16 +216,16 @@ pub(crate) fn of_response(node: &Node, request: &Request, response: &Response) -
         Response::Fetch(result) => receiver.for_response(result),
         Response::FetchSnapshot(result) => receiver.for_response(result),
         Response::UpdateVoter { error, leader_id, epoch, leader_endpoints } => {
-            receiver.common(*error, *leader_id, *epoch, leader_endpoints.len())
+            receiver.common_response_handling(*error, *leader_id, *epoch, leader_endpoints.len())
         }
         _ => unchecked,
     }
 }
 
 /// The expected effect of a request.
-pub(crate) fn of_request(node: &Node, request: &Request) -> Prediction {
+pub(crate) fn predict_request(node: &Node, request: &Request) -> Prediction {
     let receiver = Receiver::new(node);
-    let (leader, epoch, sent) = match request {
+    let (leader, epoch, sent_endpoints) = match request {
         Request::BeginQuorumEpoch(begin) => {
             (begin.leader_id, begin.epoch, begin.leader_endpoints.len())
         }
@@ -223,14 +238,15 @@ pub(crate) fn of_request(node: &Node, request: &Request) -> Prediction {
     if epoch < receiver.state.epoch || is_conflicting {
         return Prediction { cases: Vec::new(), expected: ExpectedTransition::Stays };
     }
-    let endpoints = if sent == 0 { receiver.voter_endpoint_count(leader) } else { sent };
+    let endpoints =
+        if sent_endpoints == 0 { receiver.voter_endpoint_count(leader) } else { sent_endpoints };
     let (effect, expected) = receiver.message_effect(Some(leader), epoch, endpoints);
     Prediction { cases: vec![MessageCase::MessageEffect(MessageKind::Request, effect)], expected }
 }
 
 impl ExpectedTransition {
     /// Whether the states that a replica entered match the expected transition.
-    pub(crate) fn is_met(self, entered: &[State]) -> bool {
+    pub(crate) fn matches(self, entered: &[State]) -> bool {
         match self {
             Self::Stays => entered.is_empty(),
             Self::Enters(state) => entered.first() == Some(&state),

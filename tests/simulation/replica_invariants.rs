@@ -5,12 +5,12 @@
 //! - Each state is complete: a follower has its leader's endpoints, and a leader's high watermark
 //!   is above its epoch start offset.
 //! - Only a voter starts an election.
-//! - The log matches its index, and no batch is of a later epoch than the replica.
-//! - Only responses of its leader reset a follower's fetch timeout.
+//! - The log matches its `LogIndex`, and no batch has a later epoch than the replica.
+//! - Only responses from a follower's leader reset the follower's fetch timeout.
 //! - Every request gets its response in time.
 
-use crate::node::{Node, Observed, StateMachine};
-use crate::safety::Safety;
+use crate::node::{Node, ObservedState, StateMachine};
+use crate::safety::SafetyChecker;
 use crate::transitions::State;
 use kafka_coordination::Monotonic;
 use kafka_coordination::kraft::inside::EpochState;
@@ -21,14 +21,14 @@ use kafka_coordination::kraft::{ElectionState, Replica, ReplicaRole};
 
 /// The kind of input that the replica has handled since its last check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Cause {
+pub(crate) enum InputKind {
     /// An input that may reset a follower's fetch timeout.
-    LeaderResponds,
+    FromLeader,
     Other,
 }
 
 /// The observable state of a replica.
-pub(crate) fn observable_state(node: &Node, replica: &Replica, clock: Monotonic) -> Observed {
+pub(crate) fn observable_state(node: &Node, replica: &Replica, clock: Monotonic) -> ObservedState {
     let state = replica.inspect().state();
     let fetch_deadline = match state {
         EpochState::Follower(follower) => {
@@ -37,7 +37,7 @@ pub(crate) fn observable_state(node: &Node, replica: &Replica, clock: Monotonic)
         }
         _ => None,
     };
-    Observed {
+    ObservedState {
         state: State::of(state),
         generation: replica.inspect().generation(),
         voted: state.voted_key(),
@@ -50,7 +50,11 @@ pub(crate) fn observable_state(node: &Node, replica: &Replica, clock: Monotonic)
 }
 
 /// Checks the change between two consecutive observations.
-pub(crate) fn check_step(node: &Node, now: &Observed, cause: Cause) -> Result<(), String> {
+pub(crate) fn check_state_change(
+    node: &Node,
+    now: &ObservedState,
+    input_kind: InputKind,
+) -> Result<(), String> {
     let (index, Some(before)) = (node.index, &node.observed) else { return Ok(()) };
     let (old, new) = (before.state, now.state);
     let err = |what: &str| Err(format!("node {index} {what}: {before:?}, then {now:?}"));
@@ -61,20 +65,21 @@ pub(crate) fn check_step(node: &Node, now: &Observed, cause: Cause) -> Result<()
         if old.leader.is_some() && new.leader != old.leader {
             return err("changes the leader of an epoch");
         }
-        let leads = matches!(new.kind, ReplicaRole::Leader | ReplicaRole::Resigned);
-        if before.voted.is_some() && now.voted != before.voted && !leads {
+        let has_led = matches!(new.role, ReplicaRole::Leader | ReplicaRole::Resigned);
+        if before.voted.is_some() && now.voted != before.voted && !has_led {
             return err("changes its vote");
         }
     }
     if now.log_high_watermark < before.log_high_watermark {
         return err("lowers the high watermark of its log");
     }
-    let may_reset = matches!(new.kind, ReplicaRole::Leader | ReplicaRole::Resigned);
+    let may_reset = matches!(new.role, ReplicaRole::Leader | ReplicaRole::Resigned);
     if now.high_watermark < before.high_watermark && (!may_reset || new == old) {
         return err("lowers its high watermark");
     }
-    let is_same = now.generation == before.generation;
-    if is_same && now.fetch_deadline > before.fetch_deadline && cause == Cause::Other {
+    let is_same_state = now.generation == before.generation;
+    if is_same_state && now.fetch_deadline > before.fetch_deadline && input_kind == InputKind::Other
+    {
         return err("resets its fetch timeout without a response from its leader");
     }
     Ok(())
@@ -102,7 +107,7 @@ pub(crate) fn check_request(node: &Node, request: &Request) -> Result<(), String
 /// Checks that the epoch, the leader and the vote in a response are durable.
 pub(crate) fn check_response(
     node: &Node,
-    safety: &Safety,
+    safety: &SafetyChecker,
     request: &Request,
     response: &Response,
 ) -> Result<(), String> {
@@ -120,7 +125,7 @@ pub(crate) fn check_response(
     };
     let (index, disk) = (node.index, node.disk.election());
     let durable = disk.map(|disk| (disk.epoch(), disk.leader_id()));
-    // A response for an epoch that has since ended is valid if it names no leader.
+    // A response for an epoch that has since ended is valid if it contains no leader id.
     let is_past_epoch = |(epoch, leader): (i32, Option<i32>)| {
         leader.is_none() && durable.is_some_and(|(now, _)| epoch < now)
     };
@@ -129,25 +134,29 @@ pub(crate) fn check_response(
     }
     let (Request::Vote(vote), Response::Vote(result)) = (request, response) else { return Ok(()) };
     let grants = result.partition.as_ref().is_some_and(|partition| partition.body);
-    let kind = node.replica.as_ref().map(Replica::role);
-    match kind {
+    let role = node.replica.as_ref().map(Replica::role);
+    match role {
         Some(ReplicaRole::Unattached | ReplicaRole::Prospective) if grants => {}
         Some(ReplicaRole::Leader) | None if grants => {
             return Err(format!("leader {index} grants {vote:?}"));
         }
-        Some(kind) if grants && !vote.is_pre_vote => {
-            return Err(format!("{kind:?} {index} grants {vote:?}"));
+        Some(role) if grants && !vote.is_pre_vote => {
+            return Err(format!("{role:?} {index} grants {vote:?}"));
         }
         _ => {}
     }
     if grants && !vote.is_pre_vote {
-        return safety.granted(node, vote.epoch, &vote.candidate);
+        return safety.check_vote_durable(node, vote.epoch, &vote.candidate);
     }
     Ok(())
 }
 
-/// Checks the invariants that always hold.
-pub(crate) fn check(node: &Node, safety: &mut Safety, is_persisting: bool) -> Result<(), String> {
+/// Checks the invariants that hold after every input.
+pub(crate) fn check_invariants(
+    node: &Node,
+    safety: &mut SafetyChecker,
+    is_persisting: bool,
+) -> Result<(), String> {
     let Some(replica) = &node.replica else { return Ok(()) };
     let index = node.index;
     if let Some(fatal) = replica.fatal() {
@@ -155,10 +164,10 @@ pub(crate) fn check(node: &Node, safety: &mut Safety, is_persisting: bool) -> Re
     }
     let state = replica.inspect().state();
     if let Some(leader) = state.leader_id() {
-        safety.led_by(state.epoch(), leader)?;
+        safety.check_single_leader(state.epoch(), leader)?;
     }
     let disk = node.disk.election();
-    if is_persisting && !disk.is_some_and(|disk| is_same(disk, state)) {
+    if is_persisting && !disk.is_some_and(|disk| matches_durable_state(disk, state)) {
         return Err(format!("node {index} is {state:?}, and {disk:?} is durable"));
     }
     let endpoints = state.leader_endpoints().map_or(0, Endpoints::len);
@@ -241,7 +250,7 @@ pub(crate) fn check_idle(node: &Node, replica: &Replica, clock: Monotonic) -> Re
             | None => i64::from(node.config.request_timeout_ms),
             Some(_) => 0,
         };
-        if clock.millis_since(pending.since) > max_wait || max_wait == 0 {
+        if clock.millis_since(pending.received_at) > max_wait || max_wait == 0 {
             return Err(format!("node {index} does not respond to {id:?}: {pending:?}"));
         }
     }
@@ -259,8 +268,9 @@ pub(crate) fn check_idle(node: &Node, replica: &Replica, clock: Monotonic) -> Re
     Ok(())
 }
 
-/// Checks that a replica's view of its log equals a fresh read of its disk. Expensive.
-pub(crate) fn check_log_view(node: &Node) -> Result<(), String> {
+/// Checks that a replica's log end offset, voter sets and `kraft.version` history equal those read
+/// from its disk. Expensive.
+pub(crate) fn check_log_matches_disk(node: &Node) -> Result<(), String> {
     let Some(replica) = &node.replica else { return Ok(()) };
     let index = node.index;
     let ends = (node.disk.end_offset(), replica.log().end_offset());
@@ -297,7 +307,7 @@ pub(crate) fn check_log_view(node: &Node) -> Result<(), String> {
 
 /// Whether the durable election state equals the state in memory. Ignores the voters, and the voted
 /// directory id if the file's version has none.
-fn is_same(disk: &ElectionState, state: &EpochState) -> bool {
+fn matches_durable_state(disk: &ElectionState, state: &EpochState) -> bool {
     let is_vote_same = match (disk.voted_key(), state.voted_key()) {
         (Some(disk), Some(memory)) => disk.matches(&memory),
         (disk, memory) => disk == memory,

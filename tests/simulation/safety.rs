@@ -3,8 +3,8 @@
 //! - One leader per epoch; one vote per replica and epoch, across restarts; a leader has the votes
 //!   of a majority.
 //! - Log matching: two logs that share a batch are identical up to that batch.
-//! - A committed record is durable on a majority of the voters, stays committed, and is the same
-//!   everywhere. Every later leader has it, and so does some voter as long as the cluster lives.
+//! - A committed record is durable on a majority of the voters, stays committed, and is the same on
+//!   every replica. Every later leader has the record, and at least one voter always has it.
 //! - Consecutive voter sets in the committed log differ by at most one voter, and `kraft.version`
 //!   never decreases.
 //! - All state machines and snapshots have the same state at the same offset.
@@ -19,19 +19,19 @@ use kafka_coordination::kraft::voters::{KRaftVersion, ReplicaKey, VoterSet};
 use kafka_coordination::kraft::{ElectionState, Persist};
 use std::collections::BTreeMap;
 
-/// The history of the whole cluster.
+/// Records the history of the whole cluster, and checks the invariants against it.
 #[derive(Default)]
-pub(crate) struct Safety {
+pub(crate) struct SafetyChecker {
     leaders: BTreeMap<i32, i32>,
     votes: BTreeMap<(ReplicaKey, i32), ReplicaKey>,
     /// The last election state that each replica has made durable.
     elections: BTreeMap<ReplicaKey, ElectionState>,
     high_watermarks: BTreeMap<ReplicaKey, (u64, i64)>,
     /// For each batch ever appended, by its end offset and epoch: a digest of the log up to it.
-    prefixes: BTreeMap<(i64, i32), u64>,
+    prefix_digests: BTreeMap<(i64, i32), u64>,
     pub(crate) committed: Vec<LogBatch>,
     /// For each committed batch, the epoch of its commit.
-    committed_in: Vec<i32>,
+    commit_epochs: Vec<i32>,
     /// The state machine's digest at the end of each committed batch.
     digests: BTreeMap<i64, u64>,
     snapshots: BTreeMap<OffsetAndEpoch, Snapshot>,
@@ -45,7 +45,7 @@ fn is_same_replica(one: &ReplicaKey, other: &ReplicaKey) -> bool {
 }
 
 /// The number of voters added or removed. Keys without a directory id are compared by node id.
-fn difference(one: &VoterSet, other: &VoterSet) -> usize {
+fn changed_voter_count(one: &VoterSet, other: &VoterSet) -> usize {
     let lacks =
         |set: &VoterSet, key: &ReplicaKey| !set.keys().any(|voter| is_same_replica(&voter, key));
     let removed = one.keys().filter(|key| lacks(other, key));
@@ -53,7 +53,7 @@ fn difference(one: &VoterSet, other: &VoterSet) -> usize {
     removed.count() + added.count()
 }
 
-/// The values of a batch, joined.
+/// The record values of a batch, concatenated.
 fn values(batch: &LogBatch) -> Bytes {
     match &batch.content {
         BatchContent::Records(values) => Bytes::from(values.concat()),
@@ -62,7 +62,7 @@ fn values(batch: &LogBatch) -> Bytes {
     }
 }
 
-fn is_same(one: &LogBatch, other: &LogBatch) -> bool {
+fn is_same_batch(one: &LogBatch, other: &LogBatch) -> bool {
     let index = |batch: &LogBatch| (batch.base_offset, batch.last_offset, batch.epoch);
     index(one) == index(other)
         && values(one) == values(other)
@@ -77,26 +77,30 @@ pub(crate) fn digest(state: u64, batch: &LogBatch) -> u64 {
     bytes.fold(state, |state, byte| (state ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3))
 }
 
-impl Safety {
+impl SafetyChecker {
     /// Creates the empty history of a cluster with these initial voters.
     pub(crate) fn new(voters: VoterSet) -> Self {
         Self { voters, ..Self::default() }
     }
 
-    pub(crate) fn committed(&self) -> i64 {
+    pub(crate) fn committed_offset(&self) -> i64 {
         self.committed.last().map_or(0, |batch| batch.last_offset + 1)
     }
 
-    /// The end offset of the last committed data batch, if the client sent it after `value`. The
-    /// client's values increase.
-    pub(crate) fn committed_after(&self, value: u64) -> Option<i64> {
+    /// The end offset of the last committed data batch, if its last record value is greater than
+    /// `value`. The client appends increasing values.
+    pub(crate) fn committed_offset_after_value(&self, value: u64) -> Option<i64> {
         let batch = self.committed.iter().rev().find(|batch| control_records(batch).is_none())?;
         let last = *values(batch).last_chunk()?;
         (u64::from_be_bytes(last) > value).then_some(batch.last_offset + 1)
     }
 
     /// Checks and records an election state that a replica has persisted.
-    pub(crate) fn persisted(&mut self, node: &Node, persist: &Persist) -> Result<(), String> {
+    pub(crate) fn on_election_persisted(
+        &mut self,
+        node: &Node,
+        persist: &Persist,
+    ) -> Result<(), String> {
         let (index, election) = (node.index, &persist.election);
         let (epoch, leader, voted) = (election.epoch(), election.leader_id(), election.voted_key());
         let last = self.elections.insert(node.key(), election.clone());
@@ -111,24 +115,24 @@ impl Safety {
             if is_same_epoch && last.leader_id().is_some() && last.leader_id() != leader {
                 return Err(format!("node {index} loses the leader of epoch {epoch}"));
             }
-            let leads = leader == Some(node.id());
-            if is_same_epoch && last.voted_key().is_some() && voted.is_none() && !leads {
+            let is_leader = leader == Some(node.id());
+            if is_same_epoch && last.voted_key().is_some() && voted.is_none() && !is_leader {
                 return Err(format!("node {index} loses its vote in epoch {epoch}"));
             }
         }
         // A leader has voted for itself, even if that vote was not persisted separately.
-        let own = (leader == Some(node.id())).then(|| node.key());
-        if let Some(key) = voted.or(own) {
+        let own_vote = (leader == Some(node.id())).then(|| node.key());
+        if let Some(key) = voted.or(own_vote) {
             let known = self.votes.entry((node.key(), epoch)).or_insert(key);
             if !is_same_replica(known, &key) {
                 return Err(format!("node {index} votes for {known} and {key} in epoch {epoch}"));
             }
         }
-        leader.map_or(Ok(()), |leader| self.led_by(epoch, leader))
+        leader.map_or(Ok(()), |leader| self.check_single_leader(epoch, leader))
     }
 
     /// Checks that a granted vote is durable.
-    pub(crate) fn granted(
+    pub(crate) fn check_vote_durable(
         &self,
         node: &Node,
         epoch: i32,
@@ -149,7 +153,7 @@ impl Safety {
         ))
     }
 
-    pub(crate) fn led_by(&mut self, epoch: i32, leader: i32) -> Result<(), String> {
+    pub(crate) fn check_single_leader(&mut self, epoch: i32, leader: i32) -> Result<(), String> {
         let known = *self.leaders.entry(epoch).or_insert(leader);
         if known == leader {
             return Ok(());
@@ -159,13 +163,15 @@ impl Safety {
 
     /// Checks that a new leader has the votes of a majority, and all records committed in earlier
     /// epochs. A vote may arrive so late that later epochs already exist.
-    pub(crate) fn elected(&self, node: &Node) -> Result<(), String> {
+    pub(crate) fn check_new_leader(&self, node: &Node) -> Result<(), String> {
         let replica = node.replica.as_ref().expect("node is up");
         let EpochState::Leader(leader) = replica.inspect().state() else { return Ok(()) };
         let (index, epoch) = (node.index, leader.epoch());
         let has_voted = |id: &i32| {
             let mut votes = self.votes.iter().filter(|((voter, _), _)| voter.id == *id);
-            votes.any(|((_, given), vote)| *given == epoch && is_same_replica(vote, &node.key()))
+            votes.any(|((_, vote_epoch), vote)| {
+                *vote_epoch == epoch && is_same_replica(vote, &node.key())
+            })
         };
         let votes = leader.granting_voters();
         if let Some(id) = votes.iter().find(|id| !has_voted(id)) {
@@ -178,11 +184,13 @@ impl Safety {
         }
         let start = node.disk.start_offset();
         let first = self.committed.partition_point(|batch| batch.base_offset < start);
-        let end = self.committed_in.partition_point(|committed| *committed < epoch).max(first);
+        let end = self.commit_epochs.partition_point(|committed| *committed < epoch).max(first);
         for batch in &self.committed[first..end] {
-            let held = node.disk.batch_at(batch.base_offset);
-            if !held.is_some_and(|held| is_same(held, batch)) {
-                return Err(format!("leader {index} lacks the committed {batch:?}, has {held:?}"));
+            let stored = node.disk.batch_at(batch.base_offset);
+            if !stored.is_some_and(|stored| is_same_batch(stored, batch)) {
+                return Err(format!(
+                    "leader {index} lacks the committed {batch:?}, has {stored:?}"
+                ));
             }
         }
         let committed = self.committed[..end].last().map_or(0, |batch| batch.last_offset + 1);
@@ -193,7 +201,7 @@ impl Safety {
     }
 
     /// Checks log matching for the batch that a replica has just appended.
-    pub(crate) fn appended(&mut self, node: &Node) -> Result<(), String> {
+    pub(crate) fn check_log_matching(&mut self, node: &Node) -> Result<(), String> {
         let mut log = node.disk.log.iter().rev();
         let (Some(batch), last) = (log.next(), log.next()) else { return Ok(()) };
         let index = |batch: &LogBatch| (batch.last_offset + 1, batch.epoch);
@@ -201,13 +209,13 @@ impl Safety {
             let first = node.disk.snapshots.keys().find(|id| id.offset == node.disk.start_offset());
             first.map(|id| (id.offset, id.epoch))
         });
-        let before = before.and_then(|end| self.prefixes.get(&end)).copied().unwrap_or(0);
+        let before = before.and_then(|end| self.prefix_digests.get(&end)).copied().unwrap_or(0);
         let (offset, epoch) = index(batch);
         if last.is_some_and(|last| last.epoch > epoch) {
             return Err(format!("node {} appends {batch:?} after {last:?}", node.index));
         }
         let prefix = digest(before ^ u64::from(epoch.unsigned_abs()), batch);
-        let known = *self.prefixes.entry((offset, epoch)).or_insert(prefix);
+        let known = *self.prefix_digests.entry((offset, epoch)).or_insert(prefix);
         if known == prefix {
             return Ok(());
         }
@@ -228,28 +236,31 @@ impl Safety {
         }
         let voters = replica.control_log().voters();
         let disks = nodes.iter().flat_map(|node| {
-            let now = (node.key(), node.disk.flushed_end());
-            // A lost disk has counted towards commits before it was lost.
+            let now = (node.key(), node.disk.flushed_end_offset());
+            // A disk that has since been lost still counts for the records that it had flushed.
             [Some(now), node.lost_disk].into_iter().flatten()
         });
-        let have = disks.filter(|(key, end)| voters.is_voter(key) && *end >= offset);
-        let have = have.count();
-        if have >= voters.majority() {
+        let flushed_voters = disks.filter(|(key, end)| voters.is_voter(key) && *end >= offset);
+        let flushed_voters = flushed_voters.count();
+        if flushed_voters >= voters.majority() {
             return Ok(());
         }
-        Err(format!("leader {} commits {offset}, flushed by {have} voters", node.index))
+        Err(format!("leader {} commits {offset}, flushed by {flushed_voters} voters", node.index))
     }
 
     /// Checks that some voter still has the last committed batch.
     pub(crate) fn check_committed_retained(&self, nodes: &[Node]) -> Result<(), String> {
-        let end = self.committed();
+        let end = self.committed_offset();
         let Some(last) = self.committed.last() else { return Ok(()) };
-        let has = |node: &Node| {
+        let has_last_batch = |node: &Node| {
             self.voters.is_voter(&node.key())
                 && (node.disk.start_offset() >= end
-                    || node.disk.batch_at(last.base_offset).is_some_and(|held| is_same(held, last)))
+                    || node
+                        .disk
+                        .batch_at(last.base_offset)
+                        .is_some_and(|stored| is_same_batch(stored, last)))
         };
-        if nodes.iter().any(has) {
+        if nodes.iter().any(has_last_batch) {
             return Ok(());
         }
         Err(format!("no voter of {:?} has {last:?}, which is committed", self.voters))
@@ -257,7 +268,7 @@ impl Safety {
 
     /// Checks and records a replica's high watermark. Returns the number of newly committed
     /// records.
-    pub(crate) fn committed_at(&mut self, node: &Node, offset: i64) -> Result<u64, String> {
+    pub(crate) fn on_high_watermark(&mut self, node: &Node, offset: i64) -> Result<u64, String> {
         let index = node.index;
         let epoch = node.replica.as_ref().expect("node is up").epoch();
         let last = self.high_watermarks.entry(node.key()).or_insert((node.incarnation, 0));
@@ -283,7 +294,7 @@ impl Safety {
             let known =
                 self.committed.partition_point(|known| known.last_offset < batch.base_offset);
             match self.committed.get(known) {
-                Some(known) if is_same(known, batch) => {}
+                Some(known) if is_same_batch(known, batch) => {}
                 Some(known) => {
                     return Err(format!(
                         "node {index} commits {batch:?}, where {known:?} is committed"
@@ -300,13 +311,13 @@ impl Safety {
     }
 
     fn commit(&mut self, batch: LogBatch, epoch: i32) -> Result<(), String> {
-        if batch.base_offset != self.committed() {
+        if batch.base_offset != self.committed_offset() {
             return Err(format!("{batch:?} is committed before its predecessor"));
         }
         for record in control_records(&batch).unwrap_or_default() {
             match record {
                 ControlRecord::Voters(voters) => {
-                    let change = difference(&self.voters, voters);
+                    let change = changed_voter_count(&self.voters, voters);
                     let overlaps = self.voters.has_overlapping_majority(voters);
                     // A static voter that gains a directory id is still the same voter.
                     if change > 1 || change == 1 && !overlaps {
@@ -326,12 +337,12 @@ impl Safety {
         let state = self.digests.last_key_value().map_or(0, |(_, state)| *state);
         self.digests.insert(batch.last_offset + 1, digest(state, &batch));
         self.committed.push(batch);
-        self.committed_in.push(epoch);
+        self.commit_epochs.push(epoch);
         Ok(())
     }
 
     /// Checks a node's state machine against the committed log.
-    pub(crate) fn applied(&self, node: &Node) -> Result<(), String> {
+    pub(crate) fn check_state_machine(&self, node: &Node) -> Result<(), String> {
         let (offset, state) = (node.state_machine.next_offset, node.state_machine.digest);
         match self.digests.get(&offset) {
             Some(expected) if *expected != state => {
@@ -346,7 +357,7 @@ impl Safety {
     }
 
     /// Records a new snapshot, and checks that it equals any other snapshot with the same id.
-    pub(crate) fn snapshot_made(
+    pub(crate) fn record_snapshot(
         &mut self,
         id: OffsetAndEpoch,
         snapshot: &Snapshot,

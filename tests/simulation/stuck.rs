@@ -1,19 +1,20 @@
-//! The ways in which a fully connected cluster can be stuck.
+//! The known states in which a cluster makes no progress although the network is healthy.
 //!
 //! 1. A leader appended its own removal, and crashed before enough replicas had the record. It is
 //!    not a voter according to its own log, so it starts no election. It grants no vote to a
-//!    shorter log, and all other logs are shorter. If the others need its vote, no leader is
-//!    elected.
+//!    candidate with a shorter log, and all other logs are shorter. If the other replicas need its
+//!    vote, no leader is elected.
 //!
-//! 2. A leader is permanently gone after it has added a Kafka replica as a voter, and that replica
-//!    has not fetched the `VotersRecord`. The replica stays an observer: it starts no election, and
-//!    grants no pre-vote because it has fetched from that leader (KIP-996). The crate's observer
-//!    grants pre-votes after a fetch timeout.
+//! 2. A leader is permanently down after it has added an Apache Kafka replica as a voter, and that
+//!    replica has not fetched the `VotersRecord`. The replica stays an observer: it starts no
+//!    election, and grants no pre-vote because it has fetched from that leader (KIP-996). This
+//!    crate's observer grants pre-votes after a fetch timeout.
 //!
-//! 3. A Kafka replica is the leader while other replicas are in later epochs: a removed voter that
-//!    does not know of its removal starts elections, and raises the epoch of the replicas that get
-//!    its requests. If none of them is among the leader's voters, the leader never learns these
-//!    epochs, and rejects their fetches. The crate's leader moves to a later epoch in this case.
+//! 3. An Apache Kafka replica is the leader while other replicas are in later epochs: a removed
+//!    voter that does not know of its removal starts elections, and raises the epoch of the
+//!    replicas that get its requests. If none of these replicas is in the leader's voter set, the
+//!    leader never learns their epochs, and rejects their fetches. This crate's leader moves to a
+//!    later epoch in this case.
 
 use crate::node::Node;
 use kafka_coordination::kraft::log::OffsetAndEpoch;
@@ -21,25 +22,25 @@ use kafka_coordination::kraft::voters::{ReplicaKey, VoterSet};
 use kafka_coordination::kraft::{Replica, ReplicaRole};
 
 /// The state of a replica that matters in elections.
-struct Candidacy<'a> {
+struct ElectionView<'a> {
     index: usize,
     key: ReplicaKey,
-    end: OffsetAndEpoch,
-    /// The latest voter set in its log, and the previous voter set.
+    log_end: OffsetAndEpoch,
+    /// The latest voter set in the replica's log, and the previous voter set.
     voters: &'a VoterSet,
-    before: Option<&'a VoterSet>,
-    /// Whether it rejects pre-votes indefinitely.
+    previous_voters: Option<&'a VoterSet>,
+    /// Whether the replica rejects pre-votes indefinitely.
     rejects_pre_votes: bool,
 }
 
-impl<'a> Candidacy<'a> {
+impl<'a> ElectionView<'a> {
     fn new(node: &Node, replica: &'a Replica) -> Self {
         let control = replica.control_log();
-        let sets: Vec<_> = control.voter_sets().map(|(_, voters)| voters).collect();
-        let before = sets.len().checked_sub(2).map(|index| sets[index]);
-        let (index, key, end) = (node.index, node.key(), replica.log().end());
+        let voter_sets: Vec<_> = control.voter_sets().map(|(_, voters)| voters).collect();
+        let previous_voters = voter_sets.len().checked_sub(2).map(|index| voter_sets[index]);
+        let (index, key, log_end) = (node.index, node.key(), replica.log().end());
         let rejects_pre_votes = !node.is_voter() && node.rejects_pre_votes();
-        Self { index, key, end, voters: control.voters(), before, rejects_pre_votes }
+        Self { index, key, log_end, voters: control.voters(), previous_voters, rejects_pre_votes }
     }
 
     fn is_voter(&self) -> bool {
@@ -47,25 +48,29 @@ impl<'a> Candidacy<'a> {
     }
 
     /// Whether `voters` would elect this replica: a majority of them is in `all`, with logs that
-    /// are no longer than its own.
+    /// are no longer than this replica's.
     fn is_electable_by(&self, voters: &VoterSet, all: &[Self]) -> bool {
-        let grants = |other: &&Self| voters.is_voter(&other.key) && other.end <= self.end;
+        let grants = |other: &&Self| voters.is_voter(&other.key) && other.log_end <= self.log_end;
         voters.is_voter(&self.key) && all.iter().filter(grants).count() >= voters.majority()
     }
 
-    /// Whether it would be elected if it had not removed itself.
+    /// Whether this replica would be elected if it had not removed itself from the voter set.
     fn is_unelectable_due_to_removal(&self, all: &[Self]) -> bool {
-        let removed = self.before.and_then(|before| before.remove_voter(&self.key).ok());
+        let removed = self
+            .previous_voters
+            .and_then(|previous_voters| previous_voters.remove_voter(&self.key).ok());
         removed.as_ref() == Some(self.voters)
-            && self.before.is_some_and(|before| self.is_electable_by(before, all))
+            && self
+                .previous_voters
+                .is_some_and(|previous_voters| self.is_electable_by(previous_voters, all))
     }
 }
 
 /// Why a cluster is stuck.
 #[derive(Debug)]
-pub(crate) enum Stuck {
+pub(crate) enum StuckReason {
     /// No leader can be elected, because this node has removed itself.
-    Removed(usize),
+    LeaderRemovedItself(usize),
     /// No leader can be elected, because these Kafka nodes reject pre-votes although their leader
     /// is gone.
     PreVotesRejected(Vec<usize>),
@@ -75,52 +80,56 @@ pub(crate) enum Stuck {
 }
 
 /// Why a cluster is stuck; `None` if it is not, or if a replica is down.
-pub(crate) fn why_stuck(nodes: &[Node]) -> Option<Stuck> {
+pub(crate) fn stuck_reason(nodes: &[Node]) -> Option<StuckReason> {
     let replicas: Option<Vec<_>> =
         nodes.iter().map(|node| Some((node, node.replica.as_ref()?))).collect();
     let replicas = replicas?;
-    let leads = |(_, replica): &&(&Node, &Replica)| replica.role() == ReplicaRole::Leader;
-    match replicas.iter().filter(leads).max_by_key(|(_, replica)| replica.epoch()) {
+    let is_leader = |(_, replica): &&(&Node, &Replica)| replica.role() == ReplicaRole::Leader;
+    match replicas.iter().filter(is_leader).max_by_key(|(_, replica)| replica.epoch()) {
         Some((node, leader)) if node.behaves_like_kafka() => {
-            ahead_of_leader_epoch(leader, &replicas).map(Stuck::AheadOfLeaderEpoch)
+            ahead_of_leader_epoch(leader, &replicas).map(StuckReason::AheadOfLeaderEpoch)
         }
         Some(_) => None,
-        None => without_leader(&replicas),
+        None => no_leader_reason(&replicas),
     }
 }
 
 /// Why no replica is elected: observers reject the necessary pre-votes, or the voter with the
 /// longest log has removed itself.
-fn without_leader(replicas: &[(&Node, &Replica)]) -> Option<Stuck> {
+fn no_leader_reason(replicas: &[(&Node, &Replica)]) -> Option<StuckReason> {
     let all: Vec<_> =
-        replicas.iter().map(|(node, replica)| Candidacy::new(node, replica)).collect();
+        replicas.iter().map(|(node, replica)| ElectionView::new(node, replica)).collect();
     let is_elected =
-        |all: &[Candidacy<'_>]| all.iter().any(|it| it.is_electable_by(it.voters, all));
+        |all: &[ElectionView<'_>]| all.iter().any(|it| it.is_electable_by(it.voters, all));
     if is_elected(&all) {
         let (rejecting, others): (Vec<_>, Vec<_>) =
             all.into_iter().partition(|it| it.rejects_pre_votes);
         let is_blocked = !is_elected(&others);
         return is_blocked
-            .then(|| Stuck::PreVotesRejected(rejecting.iter().map(|it| it.index).collect()));
+            .then(|| StuckReason::PreVotesRejected(rejecting.iter().map(|it| it.index).collect()));
     }
-    let removed =
-        all.iter().filter(|it| it.is_unelectable_due_to_removal(&all)).max_by_key(|it| it.end)?;
+    let removed = all
+        .iter()
+        .filter(|it| it.is_unelectable_due_to_removal(&all))
+        .max_by_key(|it| it.log_end)?;
     // Observers may have longer logs, which does not matter: they start no election.
-    let is_longest = !all.iter().any(|it| it.is_voter() && it.end >= removed.end);
-    is_longest.then_some(Stuck::Removed(removed.index))
+    let is_longest = !all.iter().any(|it| it.is_voter() && it.log_end >= removed.log_end);
+    is_longest.then_some(StuckReason::LeaderRemovedItself(removed.index))
 }
 
 /// The nodes that are in later epochs than the leader. `None` if one of them, or a receiver of
 /// their vote requests, is among the leader's voters, since the leader would then learn the epoch.
 fn ahead_of_leader_epoch(leader: &Replica, replicas: &[(&Node, &Replica)]) -> Option<Vec<usize>> {
     let is_later = |replica: &Replica| replica.epoch() > leader.epoch();
-    let later: Vec<_> = replicas.iter().filter(|(_, replica)| is_later(replica)).collect();
-    let is_in_later_epoch = |key: &ReplicaKey| later.iter().any(|(node, _)| node.key() == *key);
+    let in_later_epoch: Vec<_> = replicas.iter().filter(|(_, replica)| is_later(replica)).collect();
+    let is_in_later_epoch =
+        |key: &ReplicaKey| in_later_epoch.iter().any(|(node, _)| node.key() == *key);
     let learns_epoch = leader.control_log().voters().keys().any(|voter| is_in_later_epoch(&voter));
     let contacts_others = |(node, replica): &&(&Node, &Replica)| {
         node.is_voter()
             && !replica.control_log().voters().keys().all(|voter| is_in_later_epoch(&voter))
     };
-    let is_permanent = !later.is_empty() && !learns_epoch && !later.iter().any(contacts_others);
-    is_permanent.then(|| later.iter().map(|(node, _)| node.index).collect())
+    let is_permanent =
+        !in_later_epoch.is_empty() && !learns_epoch && !in_later_epoch.iter().any(contacts_others);
+    is_permanent.then(|| in_later_epoch.iter().map(|(node, _)| node.index).collect())
 }

@@ -1,4 +1,4 @@
-//! The transitions of replicas, as they report them.
+//! Records the state transitions that replicas report as `tracing` events.
 //!
 //! One call may make several transitions. The states before and after the call are public. The
 //! intermediate states are read from the crate's `tracing` events, and checked against the public
@@ -13,10 +13,10 @@ use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Metadata, Subscriber};
 
-/// A state that was entered, or was found at the start.
+/// The role, epoch and leader of a replica, at startup or after a transition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct State {
-    pub(crate) kind: ReplicaRole,
+    pub(crate) role: ReplicaRole,
     pub(crate) epoch: i32,
     pub(crate) leader: Option<i32>,
 }
@@ -24,18 +24,18 @@ pub(crate) struct State {
 impl State {
     /// Extracts the role, epoch and leader.
     pub(crate) const fn of(state: &EpochState) -> Self {
-        Self { kind: state.kind(), epoch: state.epoch(), leader: state.leader_id() }
+        Self { role: state.kind(), epoch: state.epoch(), leader: state.leader_id() }
     }
 }
 
 thread_local! {
-    static ENTERED: RefCell<Vec<State>> = const { RefCell::new(Vec::new()) };
+    static ENTERED_STATES: RefCell<Vec<State>> = const { RefCell::new(Vec::new()) };
 }
 
 /// A subscriber that records only transitions.
-struct Listener;
+struct TransitionSubscriber;
 
-impl Subscriber for Listener {
+impl Subscriber for TransitionSubscriber {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
         metadata.target().starts_with("kafka_coordination::kraft::replica")
             && metadata.fields().field("state").is_some()
@@ -50,9 +50,9 @@ impl Subscriber for Listener {
     fn record_follows_from(&self, _: &Id, _: &Id) {}
 
     fn event(&self, event: &Event<'_>) {
-        let mut fields = Fields::default();
+        let mut fields = EventFields::default();
         event.record(&mut fields);
-        ENTERED.with_borrow_mut(|entered| entered.push(fields.state()));
+        ENTERED_STATES.with_borrow_mut(|entered| entered.push(fields.state()));
     }
 
     fn enter(&self, _: &Id) {}
@@ -61,27 +61,27 @@ impl Subscriber for Listener {
 }
 
 #[derive(Default)]
-struct Fields {
+struct EventFields {
     state: String,
     leader: String,
     epoch: i32,
 }
 
-impl Fields {
+impl EventFields {
     fn state(&self) -> State {
         use ReplicaRole::{Candidate, Follower, Leader, Prospective, Resigned, Unattached};
-        let kinds = [Unattached, Prospective, Candidate, Follower, Leader, Resigned];
-        let kind = kinds.into_iter().find(|kind| format!("{kind:?}") == self.state);
+        let roles = [Unattached, Prospective, Candidate, Follower, Leader, Resigned];
+        let role = roles.into_iter().find(|role| format!("{role:?}") == self.state);
         let leader = self.leader.strip_prefix("Some(").and_then(|string| string.strip_suffix(')'));
         State {
-            kind: kind.expect("a state"),
+            role: role.expect("a state"),
             epoch: self.epoch,
             leader: leader.map(|leader| leader.parse().expect("a leader's id")),
         }
     }
 }
 
-impl Visit for Fields {
+impl Visit for EventFields {
     fn record_i64(&mut self, field: &Field, value: i64) {
         if field.name() == "epoch" {
             self.epoch = i32::try_from(value).expect("an epoch");
@@ -99,15 +99,16 @@ impl Visit for Fields {
 }
 
 /// Records the transitions of this thread from now on.
-pub(crate) fn listen() {
-    static LISTENS: OnceLock<()> = OnceLock::new();
-    LISTENS.get_or_init(|| {
-        tracing::subscriber::set_global_default(Listener).expect("there is no other subscriber");
+pub(crate) fn start_recording() {
+    static SUBSCRIBER_INSTALLED: OnceLock<()> = OnceLock::new();
+    SUBSCRIBER_INSTALLED.get_or_init(|| {
+        tracing::subscriber::set_global_default(TransitionSubscriber)
+            .expect("there is no other subscriber");
     });
     let _ = take();
 }
 
 /// Returns the transitions since the last call.
 pub(crate) fn take() -> Vec<State> {
-    ENTERED.with_borrow_mut(std::mem::take)
+    ENTERED_STATES.with_borrow_mut(std::mem::take)
 }

@@ -1,10 +1,10 @@
-//! A replica's effects on its disk and its state machine.
+//! Executes a replica's effects on its disk and on its state machine.
 
 use crate::cluster::Cluster;
 use crate::disk::control_records;
-use crate::fault::Fault;
+use crate::injected_bug::InjectedBug;
 use crate::message::SNAPSHOT_SIZE;
-use crate::replica_invariants::check_log_view;
+use crate::replica_invariants::check_log_matches_disk;
 use crate::safety::digest;
 use kafka_coordination::kraft::log::OffsetAndEpoch;
 use kafka_coordination::kraft::message::{BatchContent, LogBatch};
@@ -14,44 +14,48 @@ impl Cluster {
         let node = &mut self.nodes[index];
         let (base, last) = (batch.base_offset, batch.last_offset);
         if matches!(batch.content, BatchContent::Records(_)) {
-            let is_torn = |&(first, end): &(i64, i64)| {
+            let is_split = |&(first, end): &(i64, i64)| {
                 first < base && end >= base || first <= last && end > last
             };
-            if node.prepared.iter().any(is_torn) {
-                return Err(format!("node {index} splits an atomic append: {:?}", node.prepared));
+            if node.prepared_appends.iter().any(is_split) {
+                return Err(format!(
+                    "node {index} splits an atomic append: {:?}",
+                    node.prepared_appends
+                ));
             }
-            node.prepared.retain(|(_, end)| *end > last);
+            node.prepared_appends.retain(|(_, end)| *end > last);
         }
         let is_control = control_records(&batch).is_some();
         node.disk.append(batch).map_err(|error| format!("node {index}: {error}"))?;
-        self.safety.appended(&self.nodes[index])?;
+        self.safety.check_log_matching(&self.nodes[index])?;
         if is_control {
             self.check_voter_history(index)?;
         }
         Ok(())
     }
 
-    /// Checks the replica's view of its log against the disk, unless an append is still pending:
-    /// the log index is ahead of the disk until then.
+    /// Checks the replica's log index and voter set history against the disk. Skipped while an
+    /// append is pending, because the log index is ahead of the disk until then.
     fn check_voter_history(&self, index: usize) -> Result<(), String> {
-        let has_faulty_log_view = self.fault_of(index).is_some_and(Fault::affects_log_view);
+        let log_may_differ_from_disk =
+            self.bug_of(index).is_some_and(InjectedBug::makes_log_differ_from_disk);
         let node = &self.nodes[index];
         let is_ahead = node
             .replica
             .as_ref()
             .is_none_or(|replica| replica.log().end_offset() != node.disk.end_offset());
-        if has_faulty_log_view || is_ahead { Ok(()) } else { check_log_view(node) }
+        if log_may_differ_from_disk || is_ahead { Ok(()) } else { check_log_matches_disk(node) }
     }
 
     pub(crate) fn truncate(&mut self, index: usize, end_offset: i64) -> Result<(), String> {
-        let fault = self.fault_of(index);
+        let bug = self.bug_of(index);
         let (now, node) = (self.now, &mut self.nodes[index]);
         let clock = node.clock(now);
         let replica = node.replica.as_ref().expect("node is up");
-        if end_offset < replica.log().high_watermark() && fault.is_none() {
+        if end_offset < replica.log().high_watermark() && bug.is_none() {
             return Err(format!("node {index} truncates committed records at {end_offset}"));
         }
-        let end_offset = if fault == Some(Fault::NotTruncated) {
+        let end_offset = if bug == Some(InjectedBug::SkipsTruncation) {
             end_offset
         } else {
             node.disk.truncate(end_offset)
@@ -84,12 +88,12 @@ impl Cluster {
         let clock = node.clock(now);
         let replica = node.replica.as_mut().expect("node is up");
         replica.applied(to, &mut node.random, clock);
-        self.safety.applied(&self.nodes[index])
+        self.safety.check_state_machine(&self.nodes[index])
     }
 
     /// Loads a snapshot into the state machine. Fails if the state machine was already notified of
     /// its leadership.
-    pub(crate) fn load(&mut self, index: usize, id: OffsetAndEpoch) -> Result<(), String> {
+    pub(crate) fn load_snapshot(&mut self, index: usize, id: OffsetAndEpoch) -> Result<(), String> {
         let (now, node) = (self.now, &mut self.nodes[index]);
         let replica = node.replica.as_ref().expect("node is up");
         let epoch = replica.epoch();
@@ -103,11 +107,15 @@ impl Cluster {
         let clock = node.clock(now);
         let replica = node.replica.as_mut().expect("node is up");
         replica.applied(id.offset, &mut node.random, clock);
-        self.safety.applied(&self.nodes[index])
+        self.safety.check_state_machine(&self.nodes[index])
     }
 
-    pub(crate) fn install(&mut self, index: usize, id: OffsetAndEpoch) -> Result<(), String> {
-        let fault = self.fault_of(index);
+    pub(crate) fn install_snapshot(
+        &mut self,
+        index: usize,
+        id: OffsetAndEpoch,
+    ) -> Result<(), String> {
+        let bug = self.bug_of(index);
         let snapshot = self.safety.snapshot(id).cloned();
         let snapshot = snapshot.ok_or_else(|| format!("no node has taken snapshot {id}"))?;
         let (now, node) = (self.now, &mut self.nodes[index]);
@@ -120,8 +128,8 @@ impl Cluster {
         node.snapshot_bytes_received = 0;
         let control = snapshot.control.clone();
         node.disk.snapshots.insert(id, snapshot);
-        if fault != Some(Fault::SnapshotKeepsLog) {
-            node.disk.restart_at(id);
+        if bug != Some(InjectedBug::SnapshotKeepsLog) {
+            node.disk.truncate_fully_and_start_at(id);
         }
         let clock = node.clock(now);
         let replica = node.replica.as_mut().expect("node is up");

@@ -3,7 +3,7 @@
 use core::num::NonZeroU32;
 use kafka_coordination::Random;
 
-/// Always returns 0, so a random timeout is the shortest.
+/// Always returns 0, so each randomized timeout takes its minimum value.
 pub(crate) struct ZeroRandom;
 
 impl Random for ZeroRandom {

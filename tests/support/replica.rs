@@ -1,5 +1,5 @@
-//! A test host (the broker code around a Raft replica). It records the replica's effects, the
-//! actions that the replica requests, and executes those that the replica waits for.
+//! A test host (the broker code around a Raft replica). It records the replica's effects (the
+//! actions that the replica requests), and executes the effects that the replica waits for.
 
 use crate::random::ZeroRandom;
 use kafka_coordination::Monotonic;
@@ -63,7 +63,8 @@ pub(crate) struct Host {
     pub(crate) now: Monotonic,
     /// The effects that the test has not inspected yet.
     pub(crate) effects: Vec<ReplicaEffect>,
-    /// Whether the state machine is slow: only `acknowledge_delivery` completes a delivery.
+    /// Whether the state machine is slow: a delivery of committed records or of a snapshot
+    /// completes only with `acknowledge_delivery`.
     pub(crate) is_slow: bool,
     next_request: u64,
 }
@@ -72,7 +73,7 @@ pub(crate) struct Host {
 pub(crate) fn config() -> ReplicaConfig {
     let quorum = QuorumConfig {
         local_id: Some(1),
-        local_directory_id: key(1).directory_id.expect("it has one"),
+        local_directory_id: key(1).directory_id.expect("the key has a directory id"),
         local_endpoints: endpoints(1),
         supported_versions: SupportedVersions::ALL,
         election_timeout_ms: 1_000,
@@ -88,11 +89,11 @@ pub(crate) fn storage(voters: &[i32], batches: &[(i64, i32)], election: Election
     let set = VoterSet::new(voters.iter().map(|id| voter(*id)));
     let mut control = ControlLog::new(VoterSet::empty());
     let records = [ControlRecord::KRaftVersion(KRaftVersion::V1), ControlRecord::Voters(set)];
-    control.load_snapshot(0, records).expect("it is valid");
+    control.load_snapshot(0, records).expect("the control records are valid");
     let mut log = LogIndex::new();
     log.add_snapshot(OffsetAndEpoch::BOOTSTRAP);
     for (last_offset, epoch) in batches {
-        control.on_data(log.end_offset(), *last_offset).expect("in order");
+        control.on_data(log.end_offset(), *last_offset).expect("the batches are in order");
         log.append(*last_offset, *epoch);
     }
     Storage { election: Some(election), log, control }
@@ -110,7 +111,7 @@ pub(crate) fn static_storage(
     let mut log = LogIndex::new();
     let _nothing_to_read = control.next_read(None, 0, 0);
     for (last_offset, epoch) in batches {
-        control.on_data(log.end_offset(), *last_offset).expect("in order");
+        control.on_data(log.end_offset(), *last_offset).expect("the batches are in order");
         log.append(*last_offset, *epoch);
     }
     Storage { election: Some(election), log, control }
@@ -119,14 +120,14 @@ pub(crate) fn static_storage(
 impl Host {
     pub(crate) fn start(config: ReplicaConfig, storage: Storage) -> Self {
         let now = Monotonic::from_millis(1_000);
-        let replica = Replica::start(config, storage, &mut ZeroRandom, now).expect("it starts");
+        let replica =
+            Replica::start(config, storage, &mut ZeroRandom, now).expect("the replica starts");
         let mut host = Self { replica, now, effects: Vec::new(), is_slow: false, next_request: 0 };
         host.execute_effects();
         host
     }
 
-    /// Acknowledges a delivery to the slow state machine, which has applied all records before
-    /// `next_offset`.
+    /// Reports that the slow state machine has applied all delivered records before `next_offset`.
     pub(crate) fn acknowledge_delivery(&mut self, next_offset: i64) {
         self.applied(next_offset);
         self.execute_effects();
@@ -164,7 +165,7 @@ impl Host {
         self.tick();
     }
 
-    /// Collects effects; flushes and deliveries succeed at once.
+    /// Collects effects. Log flushes and deliveries to the state machine succeed immediately.
     pub(crate) fn execute_effects(&mut self) {
         while let Some(effect) = self.replica.poll_effect() {
             match &effect {

@@ -6,7 +6,7 @@
 use core::ops::Range;
 use proptest::test_runner::{Config, RngSeed};
 
-/// The seed of this run, which is 0 unless it is set.
+/// Returns the seed of this run: `PROPTEST_RNG_SEED`, or 0 if that is not set.
 pub(crate) fn seed() -> u64 {
     match Config::default().rng_seed {
         RngSeed::Fixed(seed) => seed,

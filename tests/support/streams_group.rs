@@ -74,7 +74,7 @@ pub(crate) struct Host {
     pub(crate) now: i64,
     /// Whether writes stay in flight until [`Self::complete_write`] is called.
     pub(crate) defers_appends: bool,
-    held: Option<GroupWrite>,
+    write_in_flight: Option<GroupWrite>,
 }
 
 impl Host {
@@ -95,7 +95,7 @@ impl Host {
             log: Vec::new(),
             now: 1_000,
             defers_appends: false,
-            held: None,
+            write_in_flight: None,
         };
         host.call(GroupCoordinator::loaded);
         host
@@ -115,7 +115,7 @@ impl Host {
         call(&mut self.groups, env);
         let mut last = None;
         loop {
-            if let Some(write) = self.held.take_if(|_| !self.defers_appends) {
+            if let Some(write) = self.write_in_flight.take_if(|_| !self.defers_appends) {
                 let records =
                     write.records().map(|(key, value)| (key.into(), value.map(Into::into)));
                 self.log.push(records.collect());
@@ -123,7 +123,7 @@ impl Host {
                 self.groups.committed(i64::MAX, env);
             }
             match self.groups.poll() {
-                Some(GroupOutput::Append(write)) => self.held = Some(write),
+                Some(GroupOutput::Append(write)) => self.write_in_flight = Some(write),
                 Some(GroupOutput::Respond { response, .. }) => last = Some(response),
                 _ => return last,
             }
@@ -136,9 +136,10 @@ impl Host {
         result: Result<(), ErrorCode>,
     ) -> Option<GroupResponse> {
         self.defers_appends = false;
-        let refused = result.err().and_then(|code| Some((self.held.take()?.id(), code)));
+        let failed_write =
+            result.err().and_then(|code| Some((self.write_in_flight.take()?.id(), code)));
         self.call(|groups, env| {
-            if let Some((write, code)) = refused {
+            if let Some((write, code)) = failed_write {
                 groups.appended(write, Err(code), env);
             }
         })
@@ -153,7 +154,7 @@ impl Host {
     }
 
     pub(crate) fn heartbeat(&mut self, heartbeat: &StreamsHeartbeat<'_>) -> Response {
-        self.send(heartbeat).expect("the log takes each write")
+        self.send(heartbeat).expect("the log appends each write immediately")
     }
 
     /// Advances the clock, and runs the timers that are due.
@@ -175,7 +176,7 @@ impl Host {
     pub(crate) fn reload(&mut self) {
         self.groups = GroupCoordinator::new(self.config.clone());
         for (key, value) in self.log.iter().flatten() {
-            self.groups.replay(key, value.as_deref()).expect("its own records");
+            self.groups.replay(key, value.as_deref()).expect("the coordinator wrote these records");
         }
         self.call(GroupCoordinator::loaded);
     }
@@ -220,7 +221,7 @@ pub(crate) struct Thread {
 
 impl Thread {
     pub(crate) fn join(host: &mut Host, request: &StreamsHeartbeat<'_>) -> Self {
-        let response = host.heartbeat(request).expect("it may join");
+        let response = host.heartbeat(request).expect("the join succeeds");
         let tasks = response.tasks.expect("the response to a join has tasks");
         Self { id: request.member_id.into(), epoch: response.member_epoch, tasks }
     }
@@ -246,7 +247,8 @@ impl Thread {
 
     /// Sends a heartbeat with the owned tasks, and adopts the assignment in the response.
     pub(crate) fn heartbeat(&mut self, host: &mut Host) -> StreamsHeartbeatResponse {
-        let response = self.report(|request| host.heartbeat(request)).expect("it is a member");
+        let response =
+            self.report(|request| host.heartbeat(request)).expect("the thread is a member");
         self.epoch = response.member_epoch;
         self.tasks = response.tasks.clone().unwrap_or_else(|| self.tasks.clone());
         response

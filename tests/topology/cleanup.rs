@@ -1,6 +1,7 @@
-//! Which groups a cleanup cycle considers, and which it keeps as candidates.
+//! Which streams groups the periodic cleanup of topology descriptions considers, and which groups
+//! stay cleanup candidates.
 
-use crate::fixtures::{SingleGroup, ZeroRandom, at, drain, manager};
+use crate::fixtures::{SingleGroup, ZeroRandom, at_ms, drain, manager};
 use kafka_coordination::topology::{Cleanup, Ending, Fencing, Groups, Life, StreamsGroup};
 
 /// A group `g` that may have uncommitted records, or offsets.
@@ -34,13 +35,17 @@ fn a_group_is_cleaned_up_once_its_empty_state_is_committed_and_it_has_no_offsets
     let [empty, live] = [Life::Empty, Life::Live].map(|life| SingleGroup::new(3, life).0);
     manager.observe("g", empty.as_ref());
     let mut group = LatestAndCommitted { latest: empty, committed: live, has_offsets: false };
-    assert_eq!(manager.start_cleanup(&group, at(0)), Cleanup::Idle, "it is not committed");
+    assert_eq!(
+        manager.start_cleanup(&group, at_ms(0)),
+        Cleanup::Idle,
+        "the empty state is not committed"
+    );
     group.committed = empty;
     group.has_offsets = true;
-    assert_eq!(manager.start_cleanup(&group, at(1)), Cleanup::Idle, "it has offsets");
+    assert_eq!(manager.start_cleanup(&group, at_ms(1)), Cleanup::Idle, "the group has offsets");
     assert!(!manager.is_busy("g"));
     group.has_offsets = false;
-    assert!(matches!(manager.start_cleanup(&group, at(2)), Cleanup::Started(_)));
+    assert!(matches!(manager.start_cleanup(&group, at_ms(2)), Cleanup::Started(_)));
     assert!(manager.is_busy("g"));
 }
 
@@ -50,10 +55,10 @@ fn a_rejoined_group_stays_a_cleanup_candidate_until_the_join_is_committed() {
     let [empty, live] = [Life::Empty, Life::Live].map(|life| SingleGroup::new(3, life).0);
     manager.observe("g", empty.as_ref());
     let mut group = LatestAndCommitted { latest: live, committed: empty, has_offsets: true };
-    assert_eq!(manager.start_cleanup(&group, at(0)), Cleanup::Idle);
+    assert_eq!(manager.start_cleanup(&group, at_ms(0)), Cleanup::Idle);
     assert_eq!(manager.uncleaned_count(), 1, "the record of the member may be rolled back");
     group.committed = live;
-    assert_eq!(manager.start_cleanup(&group, at(1)), Cleanup::Idle);
+    assert_eq!(manager.start_cleanup(&group, at_ms(1)), Cleanup::Idle);
     assert_eq!(manager.uncleaned_count(), 0);
 }
 
@@ -62,12 +67,15 @@ fn a_group_may_not_be_removed_until_the_delete_of_its_description_is_recorded() 
     let mut manager = manager(Fencing::Tokens, None);
     let mut group = SingleGroup::new(-2, Life::Empty);
     manager.observe("g", group.0.as_ref());
-    manager.start_cleanup(&group, at(0));
-    let call = drain(&mut manager, &mut group, at(0)).deletes.remove(0);
-    manager.delete_ended(&call, Ending::Done, &group, &mut ZeroRandom, at(0));
+    manager.start_cleanup(&group, at_ms(0));
+    let call = drain(&mut manager, &mut group, at_ms(0)).delete_calls.remove(0);
+    manager.delete_ended(&call, Ending::Done, &group, &mut ZeroRandom, at_ms(0));
     let nothing_stored = SingleGroup::new(-1, Life::Empty);
-    assert!(!manager.may_remove("g", nothing_stored.0.as_ref()), "it is still to be written");
-    assert!(!manager.may_remove("g", None), "its replacement waits, too");
-    drain(&mut manager, &mut group, at(0));
+    assert!(
+        !manager.may_remove("g", nothing_stored.0.as_ref()),
+        "the result of the delete is not written yet"
+    );
+    assert!(!manager.may_remove("g", None), "also if the group no longer exists");
+    drain(&mut manager, &mut group, at_ms(0));
     assert!(manager.may_remove("g", group.0.as_ref()));
 }

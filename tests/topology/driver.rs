@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 pub(crate) const GROUPS: [&str; 3] = ["a", "b", "c"];
 
 /// The first `StreamsGroupHeartbeat` version whose response can request a description.
-const VERSION: i16 = 1;
+const HEARTBEAT_VERSION: i16 = 1;
 
 /// An index into [`GROUPS`], and whether the member is `n` instead of `m`.
 type GroupAndMember = (usize, bool);
@@ -25,15 +25,15 @@ pub(crate) enum Step {
     DeleteGroups(Vec<usize>),
     Cleanup,
     ExpireGroups,
-    EndCall(usize, Behaviour),
+    CompleteCall(usize, Behaviour),
     /// A call that the manager no longer waits for takes effect at the plugin.
     ApplyZombieCall(usize),
     FailAppend(ErrorCode),
-    CommitsAtOnce(bool),
+    SetAutoCommit(bool),
     Commit,
-    Advance(i64),
-    /// Handles the timeouts that are due.
-    Tick,
+    AdvanceTime(i64),
+    /// Handles the timeouts that have expired.
+    HandleTimeouts,
     /// A get call for this group and topology epoch finds no description.
     GetFindsNothing(usize, i32),
     Unload,
@@ -54,7 +54,7 @@ fn behaviour() -> impl Strategy<Value = Behaviour> {
     ]
 }
 
-fn ending() -> impl Strategy<Value = Behaviour> {
+fn call_result() -> impl Strategy<Value = Behaviour> {
     prop_oneof![
         4 => Just(Behaviour::Success),
         1 => Just(Behaviour::PermanentFailure),
@@ -71,24 +71,24 @@ fn log_error() -> impl Strategy<Value = ErrorCode> {
 }
 
 fn step() -> impl Strategy<Value = Step> {
-    let at = || (0..GROUPS.len(), any::<bool>());
+    let group_and_member = || (0..GROUPS.len(), any::<bool>());
     prop_oneof![
-        6 => (at(), 5..7).prop_map(|(at, epoch)| Step::Join(at, epoch)),
-        2 => at().prop_map(Step::Heartbeat),
-        5 => at().prop_map(Step::Leave),
-        8 => (at(), 4..7).prop_map(|(at, epoch)| Step::Push(at, epoch)),
+        6 => (group_and_member(), 5..7).prop_map(|(member, epoch)| Step::Join(member, epoch)),
+        2 => group_and_member().prop_map(Step::Heartbeat),
+        5 => group_and_member().prop_map(Step::Leave),
+        8 => (group_and_member(), 4..7).prop_map(|(member, epoch)| Step::Push(member, epoch)),
         3 => (0..GROUPS.len()).prop_map(Step::ClassicJoin),
         3 => prop::collection::vec(0..GROUPS.len(), 1..4).prop_map(Step::DeleteGroups),
         4 => Just(Step::Cleanup),
         3 => Just(Step::ExpireGroups),
-        8 => (0..4_usize, ending()).prop_map(|(at, ending)| Step::EndCall(at, ending)),
+        8 => (0..4_usize, call_result()).prop_map(|(index, call_result)| Step::CompleteCall(index, call_result)),
         2 => (0..2_usize).prop_map(Step::ApplyZombieCall),
         1 => log_error().prop_map(Step::FailAppend),
-        1 => any::<bool>().prop_map(Step::CommitsAtOnce),
+        1 => any::<bool>().prop_map(Step::SetAutoCommit),
         6 => Just(Step::Commit),
-        3 => (0..70_000_i64).prop_map(Step::Advance),
-        3 => Just(Step::Tick),
-        1 => (0..GROUPS.len(), 4..7).prop_map(|(at, epoch)| Step::GetFindsNothing(at, epoch)),
+        3 => (0..70_000_i64).prop_map(Step::AdvanceTime),
+        3 => Just(Step::HandleTimeouts),
+        1 => (0..GROUPS.len(), 4..7).prop_map(|(index, epoch)| Step::GetFindsNothing(index, epoch)),
         1 => Just(Step::Unload),
         3 => Just(Step::Load),
         1 => any::<bool>().prop_map(Step::Restart),
@@ -105,12 +105,12 @@ pub(crate) fn broker() -> Broker {
     let plugin = Plugin::Present(Fencing::Tokens);
     let config = TopologyConfig::default().with_plugin(plugin).with_call_timeout_ms(50_000);
     let mut broker = Broker::new(config, BTreeMap::new());
-    broker.log.splits = true;
+    broker.log.splits_writes = true;
     broker
 }
 
 /// A broker with these streams groups, whose only member, if any, is `m`.
-pub(crate) fn broker_of(groups: &[(&str, Group)]) -> Broker {
+pub(crate) fn broker_with_groups(groups: &[(&str, Group)]) -> Broker {
     let groups = groups.iter().map(|(id, group)| ((*id).to_owned(), group.clone())).collect();
     Broker::new(TopologyConfig::default().with_plugin(Plugin::Present(Fencing::Tokens)), groups)
 }
@@ -119,44 +119,65 @@ pub(crate) fn broker_of(groups: &[(&str, Group)]) -> Broker {
 pub(crate) fn execute_step(broker: &mut Broker, step_index: u32, step: &Step) {
     let member = |is_second: bool| if is_second { "n" } else { "m" };
     match step {
-        Step::Join((at, second), epoch) => {
+        Step::Join((index, is_second_member), epoch) => {
             let topology = TopologyEpoch::new(*epoch);
-            broker.heartbeat(step_index, GROUPS[*at], member(*second), 0, VERSION, topology);
+            broker.heartbeat(
+                step_index,
+                GROUPS[*index],
+                member(*is_second_member),
+                0,
+                HEARTBEAT_VERSION,
+                topology,
+            );
         }
-        Step::Heartbeat((at, second)) => {
-            broker.heartbeat(step_index, GROUPS[*at], member(*second), 7, VERSION, None);
+        Step::Heartbeat((index, is_second_member)) => {
+            broker.heartbeat(
+                step_index,
+                GROUPS[*index],
+                member(*is_second_member),
+                7,
+                HEARTBEAT_VERSION,
+                None,
+            );
         }
-        Step::Leave((at, second)) => {
-            broker.heartbeat(step_index, GROUPS[*at], member(*second), -1, VERSION, None);
+        Step::Leave((index, is_second_member)) => {
+            broker.heartbeat(
+                step_index,
+                GROUPS[*index],
+                member(*is_second_member),
+                -1,
+                HEARTBEAT_VERSION,
+                None,
+            );
         }
-        Step::Push((at, second), epoch) => {
-            broker.push(step_index, GROUPS[*at], member(*second), *epoch);
+        Step::Push((index, is_second_member), epoch) => {
+            broker.push(step_index, GROUPS[*index], member(*is_second_member), *epoch);
         }
-        Step::ClassicJoin(at) => broker.classic_join(step_index, GROUPS[*at], ""),
+        Step::ClassicJoin(index) => broker.classic_join(step_index, GROUPS[*index], ""),
         Step::DeleteGroups(ids) => {
-            let ids = ids.iter().map(|at| GROUPS[*at].to_owned()).collect();
+            let ids = ids.iter().map(|index| GROUPS[*index].to_owned()).collect();
             broker.delete_groups(step_index, ids);
         }
         Step::Cleanup => broker.cleanup(step_index),
         Step::ExpireGroups => broker.expire_groups(step_index),
-        Step::EndCall(at, ending) => {
-            if let Some(&call) = broker.plugin.pending().get(*at) {
-                broker.complete_call(call, *ending);
+        Step::CompleteCall(index, call_result) => {
+            if let Some(&call) = broker.plugin.pending().get(*index) {
+                broker.complete_call(call, *call_result);
             }
         }
-        Step::ApplyZombieCall(at) => broker.plugin.apply_zombie_call(*at),
+        Step::ApplyZombieCall(index) => broker.plugin.apply_abandoned_call(*index),
         Step::FailAppend(error) => broker.log.errors.push_back(*error),
-        Step::CommitsAtOnce(at_once) => {
-            broker.log.commits_at_once = *at_once;
-            if *at_once {
+        Step::SetAutoCommit(auto_commit) => {
+            broker.log.commits_at_once = *auto_commit;
+            if *auto_commit {
                 broker.commit();
             }
         }
         Step::Commit => broker.commit(),
-        Step::Advance(ms) => broker.advance(*ms),
-        Step::Tick => broker.tick(),
-        Step::GetFindsNothing(at, epoch) => {
-            broker.report_missing_description(GROUPS[*at], TopologyEpoch::new(*epoch).unwrap());
+        Step::AdvanceTime(ms) => broker.advance(*ms),
+        Step::HandleTimeouts => broker.tick(),
+        Step::GetFindsNothing(index, epoch) => {
+            broker.report_missing_description(GROUPS[*index], TopologyEpoch::new(*epoch).unwrap());
         }
         Step::Unload if broker.is_loaded() => broker.unload(),
         Step::Load if !broker.is_loaded() => broker.load(),

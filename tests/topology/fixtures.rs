@@ -8,7 +8,7 @@ use kafka_coordination::topology::{
 use kafka_coordination::{ErrorCode, Monotonic, Random};
 use std::num::NonZeroU32;
 
-pub(crate) const PUSH: PushRequest<'static> = PushRequest {
+pub(crate) const PUSH_REQUEST: PushRequest<'static> = PushRequest {
     group_id: "g",
     member_id: "m",
     topology_epoch: 3,
@@ -87,7 +87,7 @@ impl Groups for UniformGroups {
     }
 }
 
-pub(crate) const fn at(ms: i64) -> Monotonic {
+pub(crate) const fn at_ms(ms: i64) -> Monotonic {
     Monotonic::from_millis(ms)
 }
 
@@ -97,7 +97,7 @@ pub(crate) fn manager(fencing: Fencing, timeout_ms: Option<u32>) -> TopologyMana
         config = config.with_call_timeout_ms(timeout_ms);
     }
     let mut manager = TopologyManager::new(config);
-    manager.loaded(0, at(0)).unwrap();
+    manager.loaded(0, at_ms(0)).unwrap();
     manager
 }
 
@@ -106,8 +106,8 @@ pub(crate) fn drain(
     manager: &mut TopologyManager,
     group: &mut SingleGroup,
     now: Monotonic,
-) -> Drained {
-    let mut drained = Drained::default();
+) -> DrainedEffects {
+    let mut drained = DrainedEffects::default();
     while let Some(effect) = manager.poll_effect() {
         match effect {
             TopologyEffect::Write { operation, beliefs, .. } => {
@@ -118,21 +118,21 @@ pub(crate) fn drain(
             TopologyEffect::AwaitCommit { operation } => {
                 manager.written(operation, Ok(()), group, &mut ZeroRandom, now);
             }
-            TopologyEffect::Set { call, .. } => drained.sets.push(call),
-            TopologyEffect::Delete(call) => drained.deletes.push(call),
+            TopologyEffect::Set { call, .. } => drained.set_calls.push(call),
+            TopologyEffect::Delete(call) => drained.delete_calls.push(call),
             TopologyEffect::AnswerPush { operation, result } => {
-                drained.pushes.push((operation, result));
+                drained.push_responses.push((operation, result));
             }
-            other => drained.others.push(other),
+            other => drained.other_effects.push(other),
         }
     }
     drained
 }
 
 #[derive(Default)]
-pub(crate) struct Drained {
-    pub(crate) sets: Vec<SetCall>,
-    pub(crate) deletes: Vec<DeleteCall>,
-    pub(crate) pushes: Vec<(OperationId, Result<(), PushError>)>,
-    pub(crate) others: Vec<TopologyEffect>,
+pub(crate) struct DrainedEffects {
+    pub(crate) set_calls: Vec<SetCall>,
+    pub(crate) delete_calls: Vec<DeleteCall>,
+    pub(crate) push_responses: Vec<(OperationId, Result<(), PushError>)>,
+    pub(crate) other_effects: Vec<TopologyEffect>,
 }

@@ -1,11 +1,13 @@
 //! The numbered invariants of `TopologyManager`, checked over random operations.
 //!
 //! They hold in both the latest and the committed state, provided that only the manager calls the
-//! plugin, and that plugin calls are fenced or do not outlive their lifetime. A "set" and a
-//! "delete" are plugin calls; the docs of the `topology` module define the other terms.
+//! plugin, and that plugin calls are fenced or end within their maximum lifetime. A "set" and a
+//! "delete" are plugin calls. The stored epoch is the topology epoch of the plugin's description
+//! according to the group's record. The failed epoch is the highest topology epoch that the plugin
+//! rejected permanently.
 //!
 //! - TB-1: while a call may still take effect, the stored epoch is uncertain, or equals the result
-//!   of the call (the call is "covered").
+//!   of the call.
 //! - TB-2: if the group records a stored epoch, the plugin holds that epoch, and no delete may take
 //!   effect.
 //! - TB-3: if the group records no stored epoch, the plugin holds nothing, and no set may take
@@ -34,7 +36,7 @@
 //! a few operations on one group.
 
 use crate::deviations::group;
-use crate::driver::{GROUPS, Step, broker, broker_of, complete_all, execute_step, steps};
+use crate::driver::{GROUPS, Step, broker, broker_with_groups, complete_all, execute_step, steps};
 use crate::operations::run_input;
 use crate::seed::cases;
 use crate::streams_broker::{Behaviour, Broker, Event, Response};
@@ -73,7 +75,7 @@ fn run_checked(steps: &[Step], mut check: impl FnMut(&Transition<'_>)) -> Broker
 
 /// Returns the group's stored epoch in the latest and in the committed state; `None` where it is
 /// not a streams group.
-fn stored(broker: &Broker, group_id: &str) -> [Option<StoredEpoch>; 2] {
+fn stored_epoch(broker: &Broker, group_id: &str) -> [Option<StoredEpoch>; 2] {
     [&broker.log.latest, &broker.log.committed]
         .map(|shard| shard.streams(group_id).map(|group| group.belief.stored))
 }
@@ -82,7 +84,7 @@ fn stored(broker: &Broker, group_id: &str) -> [Option<StoredEpoch>; 2] {
 fn check_each_group(steps: &[Step], check: impl Fn(&Broker, &str, Option<StoredEpoch>)) {
     run_checked(steps, |transition| {
         for group_id in GROUPS {
-            for stored in stored(transition.after, group_id) {
+            for stored in stored_epoch(transition.after, group_id) {
                 check(transition.after, group_id, stored);
             }
         }
@@ -92,15 +94,18 @@ fn check_each_group(steps: &[Step], check: impl Fn(&Broker, &str, Option<StoredE
 /// The test broker also checks the barrier at each plugin call of the random runs.
 #[test]
 fn tb_5_calls_come_after_a_committed_barrier() {
-    let check = |held: i32, members: &[&str], request: fn(&mut Broker)| {
-        let mut broker = broker_of(&[("g", group(held, members))]);
+    let check = |description_epoch: i32, members: &[&str], request: fn(&mut Broker)| {
+        let mut broker = broker_with_groups(&[("g", group(description_epoch, members))]);
         broker.log.commits_at_once = false;
-        let [before, _] = stored(&broker, "g");
+        let [before, _] = stored_epoch(&broker, "g");
         let barrier = Some(StoredEpoch::Uncertain);
         request(&mut broker);
-        assert_eq!((stored(&broker, "g"), broker.plugin.pending().len()), ([barrier, before], 0));
+        assert_eq!(
+            (stored_epoch(&broker, "g"), broker.plugin.pending().len()),
+            ([barrier, before], 0)
+        );
         broker.commit();
-        assert_eq!((stored(&broker, "g"), broker.plugin.pending().len()), ([barrier; 2], 1));
+        assert_eq!((stored_epoch(&broker, "g"), broker.plugin.pending().len()), ([barrier; 2], 1));
     };
     check(-1, &["m"], |broker| broker.push(0, "g", "m", 3));
     check(3, &[], |broker| broker.cleanup(0));
@@ -110,16 +115,16 @@ proptest! {
     #![proptest_config(cases(128))]
 
     #[test]
-    fn tb_1_calls_that_may_take_effect_are_covered(steps in steps()) {
+    fn tb_1_the_stored_epoch_is_uncertain_or_matches_each_pending_call(steps in steps()) {
         check_each_group(&steps, |broker, group_id, stored| {
-            for sets in broker.plugin.outstanding(group_id) {
-                let is_covered = match stored {
+            for set_epoch in broker.plugin.outstanding(group_id) {
+                let is_consistent = match stored {
                     Some(StoredEpoch::Uncertain) => true,
-                    Some(StoredEpoch::Held(epoch)) => sets == Some(epoch.get()),
-                    Some(StoredEpoch::None) => sets.is_none(),
+                    Some(StoredEpoch::Held(epoch)) => set_epoch == Some(epoch.get()),
+                    Some(StoredEpoch::None) => set_epoch.is_none(),
                     None => false,
                 };
-                assert!(is_covered, "{group_id}: {stored:?}, a call sets {sets:?}");
+                assert!(is_consistent, "{group_id}: {stored:?}, a call sets {set_epoch:?}");
             }
         });
     }
@@ -159,15 +164,15 @@ proptest! {
         let mut pushes = BTreeMap::new();
         run_checked(&steps, |transition| {
             if let Step::Push((at, _), _) = transition.step {
-                pushes.insert(transition.step_index, (GROUPS[*at], stored(transition.before, GROUPS[*at])[0]));
+                pushes.insert(transition.step_index, (GROUPS[*at], stored_epoch(transition.before, GROUPS[*at])[0]));
             }
             for (request, response) in transition.responses {
                 if let (Response::Push { error, .. }, Some((group_id, before))) =
                     (response, pushes.get(request))
                     && !error.is_none()
                 {
-                    let after = stored(transition.after, group_id)[0];
-                    let is_sound = match after {
+                    let after = stored_epoch(transition.after, group_id)[0];
+                    let is_valid = match after {
                         Some(StoredEpoch::Uncertain) => true,
                         // A write that timed out, and was durable.
                         Some(StoredEpoch::Held(epoch)) => {
@@ -175,7 +180,7 @@ proptest! {
                         }
                         after => after == *before || !transition.after.is_loaded(),
                     };
-                    assert!(is_sound, "{before:?} became {after:?} by {error}");
+                    assert!(is_valid, "{before:?} became {after:?} by {error}");
                 }
             }
         });
@@ -187,8 +192,8 @@ proptest! {
             for event in transition.events {
                 let Event::Append { error: ErrorCode::None, records } = event else { continue };
                 for (group_id, record) in records {
-                    if let Some((_, held @ 0.., _)) = record {
-                        assert_eq!(transition.after.plugin.description_epoch(group_id), Some(*held));
+                    if let Some((_, description_epoch @ 0.., _)) = record {
+                        assert_eq!(transition.after.plugin.description_epoch(group_id), Some(*description_epoch));
                     }
                 }
             }
@@ -220,7 +225,7 @@ proptest! {
     }
 
     #[test]
-    fn tb_9_the_description_is_requested_of_one_member_in_a_window(steps in steps()) {
+    fn tb_9_the_description_is_requested_from_one_member_per_backoff_window(steps in steps()) {
         let mut windows = BTreeMap::new();
         run_checked(&steps, |transition| {
             for group_id in GROUPS {
@@ -230,13 +235,13 @@ proptest! {
                 let window = transition.after.manager.push_window(group_id).copied();
                 let before: Option<BackoffWindow> =
                     windows.insert(group_id, window).flatten();
-                let touches = |step: &Step| match step {
+                let is_heartbeat_of_group = |step: &Step| match step {
                     Step::Join((at, _), _) | Step::Heartbeat((at, _)) | Step::Leave((at, _)) => {
                         GROUPS[*at] == group_id
                     }
                     _ => false,
                 };
-                if was_requested && touches(transition.step) && transition.responses.len() == 1 {
+                if was_requested && is_heartbeat_of_group(transition.step) && transition.responses.len() == 1 {
                     let window = window.expect("a request for the description opens a window");
                     assert!(!before.is_some_and(|it| it.is_active(window.epoch, transition.before.now)));
                     assert!(window.is_active(window.epoch, transition.after.now));
@@ -246,7 +251,7 @@ proptest! {
     }
 
     #[test]
-    fn tb_10_windows_grow_until_they_are_cleared(
+    fn tb_10_backoff_windows_grow_until_they_are_cleared(
         ops in prop::collection::vec((0..4_u8, -2..3_i32, 0..40_000_i64), 0..40),
     ) {
         let config = BackoffConfig::default().with_jitter_percent(0).unwrap();
@@ -266,8 +271,8 @@ proptest! {
             let after = backoff.get("g").copied();
             match (before, after) {
                 (Some(before), Some(after)) if after != before => {
-                    let grown = before.epoch == after.epoch;
-                    prop_assert_eq!(after.attempts, if grown { before.attempts + 1 } else { 0 });
+                    let is_same_epoch = before.epoch == after.epoch;
+                    prop_assert_eq!(after.attempts, if is_same_epoch { before.attempts + 1 } else { 0 });
                     prop_assert!(after.ends > now);
                     prop_assert!(op == 0 || before.epoch <= epoch, "a newer window was replaced");
                 }
@@ -279,10 +284,10 @@ proptest! {
     }
 
     #[test]
-    fn tb_11_a_failed_delete_removes_no_window(steps in steps()) {
+    fn tb_11_a_failed_delete_clears_no_backoff_window(steps in steps()) {
         run_checked(&steps, |transition| {
-            if let Step::EndCall(_, ending) = transition.step
-                && ending != &Behaviour::Success
+            if let Step::CompleteCall(_, call_result) = transition.step
+                && call_result != &Behaviour::Success
                 && transition.before.plugin.pending().len() == transition.after.plugin.pending().len() + 1
                 && transition.events.is_empty()
             {
@@ -297,16 +302,16 @@ proptest! {
     }
 
     #[test]
-    fn tb_12_no_live_group_is_marked_to_be_deleted_from_the_plugin(steps in steps()) {
+    fn tb_12_no_plugin_delete_is_started_for_a_group_with_members(steps in steps()) {
         run_checked(&steps, |transition| {
-            let (Step::ClassicJoin(_) | Step::DeleteGroups(_) | Step::Cleanup | Step::Tick) = transition.step
+            let (Step::ClassicJoin(_) | Step::DeleteGroups(_) | Step::Cleanup | Step::HandleTimeouts) = transition.step
             else {
                 return;
             };
             for group_id in GROUPS {
-                let is_deleted = |it: &Event| matches!(it, Event::Delete { group_id: of, .. } if of == group_id);
-                let begins = transition.after.manager.is_busy(group_id) || transition.events.iter().any(is_deleted);
-                if begins && !transition.before.manager.is_busy(group_id) {
+                let is_deleted = |it: &Event| matches!(it, Event::Delete { group_id: deleted, .. } if deleted == group_id);
+                let starts_operation = transition.after.manager.is_busy(group_id) || transition.events.iter().any(is_deleted);
+                if starts_operation && !transition.before.manager.is_busy(group_id) {
                     let group = transition.before.log.latest.streams(group_id);
                     assert!(group.is_some_and(|it| it.wants_cleanup()), "{group:?} is deleted");
                 }
@@ -319,8 +324,8 @@ proptest! {
         let belief = Belief::from_record(stored, -1).unwrap();
         let life = if is_live { Life::Live } else { Life::Empty };
         let group = StreamsGroup { current: TopologyEpoch::new(1), belief, life };
-        let is_refused = mark(Some(&group), Caller::Delete) == Mark::Refused;
-        prop_assert_eq!(is_refused, is_live || stored == -1);
+        let is_rejected = mark(Some(&group), Caller::Delete) == Mark::Refused;
+        prop_assert_eq!(is_rejected, is_live || stored == -1);
     }
 
     #[test]
@@ -335,7 +340,7 @@ proptest! {
                 && let Some(current) = group.current
             {
                 broker.push(1_000, group_id, &member, current.get());
-                let [latest, _] = stored(&broker, group_id);
+                let [latest, _] = stored_epoch(&broker, group_id);
                 prop_assert_eq!(latest, Some(StoredEpoch::Held(current)));
             }
             for member in broker.log.latest.0[group_id].members.clone() {
@@ -347,7 +352,7 @@ proptest! {
         broker.expire_groups(1_003);
         complete_all(&mut broker);
         for group_id in GROUPS {
-            prop_assert_eq!(stored(&broker, group_id), [None, None]);
+            prop_assert_eq!(stored_epoch(&broker, group_id), [None, None]);
             prop_assert_eq!(broker.plugin.description_epoch(group_id), None);
         }
         prop_assert_eq!(broker.manager.operation_count(), 0);

@@ -1,5 +1,6 @@
-//! `topology` through its public API: invariants over random operations, Kafka bug reports,
-//! deviations (intended differences from Kafka), limits, export and import.
+//! Tests of `topology` (topology descriptions of streams groups, KIP-1331) through its public API:
+//! invariants over random operations, Kafka bug reports, deviations (intended differences from
+//! Kafka), edge cases, export and import.
 
 #![allow(
     clippy::unwrap_used,
@@ -12,22 +13,22 @@
 )]
 
 mod cleanup;
+mod commit_waits;
 mod deviations;
 mod driver;
+mod edge_cases;
+mod export_import;
 mod fixtures;
 mod invariants;
-mod limits;
 mod monitoring;
 mod operations;
 mod reported_cases;
 #[path = "../support/seed.rs"]
 mod seed;
-mod state;
 #[cfg(feature = "serde")]
-#[path = "../support/stored.rs"]
-mod stored;
+#[path = "../support/serde_check.rs"]
+mod serde_check;
 #[path = "../support/streams_broker/mod.rs"]
-#[allow(dead_code, reason = "each program of tests uses a part of it")]
+#[allow(dead_code, reason = "each test program uses a part of the module")]
 mod streams_broker;
 mod unload;
-mod waiting;

@@ -1,26 +1,26 @@
 //! The stats of a `TopologyManager`, and the validation of its config.
 
-use crate::fixtures::{PUSH, SingleGroup, ZeroRandom, at, drain, heartbeat, manager};
+use crate::fixtures::{PUSH_REQUEST, SingleGroup, ZeroRandom, at_ms, drain, heartbeat, manager};
 use kafka_coordination::topology::{
     BackoffConfig, Fencing, Life, Plugin, TopologyConfig, TopologyConfigError,
 };
 
 #[test]
-fn stats_follow_windows_operations_and_calls() {
+fn stats_count_backoff_windows_operations_and_plugin_calls() {
     let mut manager = manager(Fencing::Tokens, Some(10_000));
     let mut group = SingleGroup::new(-1, Life::Live);
     manager.observe("g", group.0.as_ref());
     let idle = manager.stats();
     assert_eq!((idle.operations, idle.plugin_calls, idle.backoff_windows), (0, 0, 0));
 
-    assert!(manager.heartbeat(&heartbeat(), &group, &mut ZeroRandom, at(0)));
-    manager.push(&PUSH, &group, &mut ZeroRandom, at(0));
-    drain(&mut manager, &mut group, at(0));
+    assert!(manager.heartbeat(&heartbeat(), &group, &mut ZeroRandom, at_ms(0)));
+    manager.push(&PUSH_REQUEST, &group, &mut ZeroRandom, at_ms(0));
+    drain(&mut manager, &mut group, at_ms(0));
     let busy = manager.stats();
     assert_eq!((busy.operations, busy.plugin_calls, busy.backoff_windows), (1, 1, 1));
 
-    manager.handle_timeout(&group, &mut ZeroRandom, at(10_000));
-    drain(&mut manager, &mut group, at(10_000));
+    manager.handle_timeout(&group, &mut ZeroRandom, at_ms(10_000));
+    drain(&mut manager, &mut group, at_ms(10_000));
     manager.observe("g", SingleGroup::new(-2, Life::Empty).0.as_ref());
     let after = manager.stats();
     assert_eq!((after.operations, after.plugin_calls, after.cleanup_candidates), (0, 0, 1));

@@ -13,7 +13,7 @@ use kafka_coordination::{ErrorCode, Monotonic, Random};
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
 
-const IDS: [&str; 3] = ["a", "b", "c"];
+const GROUP_IDS: [&str; 3] = ["a", "b", "c"];
 const MAX_TIME: Monotonic = Monotonic::from_millis(i64::MAX);
 
 /// Decodes values from the input bytes. Once they are exhausted, every byte reads as 0.
@@ -38,7 +38,7 @@ impl Input<'_> {
     }
 
     /// Returns mostly a small value, and sometimes an arbitrary one.
-    fn number(&mut self) -> i64 {
+    fn int64(&mut self) -> i64 {
         match self.byte() {
             255 => i64::from_be_bytes(std::array::from_fn(|_| self.byte())),
             254 => i64::MAX - i64::from(self.byte()),
@@ -47,17 +47,17 @@ impl Input<'_> {
         }
     }
 
-    #[allow(clippy::cast_possible_truncation, reason = "any number will do")]
+    #[allow(clippy::cast_possible_truncation, reason = "any value is acceptable")]
     fn int32(&mut self) -> i32 {
-        self.number() as i32
+        self.int64() as i32
     }
 
     fn id(&mut self) -> &'static str {
-        IDS[self.below(IDS.len())]
+        GROUP_IDS[self.below(GROUP_IDS.len())]
     }
 
     fn time(&mut self) -> Monotonic {
-        Monotonic::from_millis(self.number())
+        Monotonic::from_millis(self.int64())
     }
 }
 
@@ -101,10 +101,10 @@ struct Host<'a> {
     now: Monotonic,
     writes: Vec<OperationId>,
     calls: Vec<Call>,
-    /// The tokens of all calls so far.
-    issued: BTreeSet<Token>,
+    /// The fencing tokens of all plugin calls so far.
+    issued_tokens: BTreeSet<Token>,
     /// Requests that wait for their response.
-    waiting: BTreeSet<OperationId>,
+    awaiting_response: BTreeSet<OperationId>,
 }
 
 /// Runs the operations that the bytes encode, and then completes those still in progress.
@@ -126,8 +126,8 @@ pub(crate) fn run_input(bytes: &[u8]) {
         now: Monotonic::from_millis(0),
         writes: Vec::new(),
         calls: Vec::new(),
-        issued: BTreeSet::new(),
-        waiting: BTreeSet::new(),
+        issued_tokens: BTreeSet::new(),
+        awaiting_response: BTreeSet::new(),
     };
     while !host.input.0.is_empty() {
         host.step();
@@ -144,13 +144,13 @@ impl Host<'_> {
             3 => {
                 let join = self.manager.classic_join(self.input.id(), &self.groups, self.now);
                 if let ClassicJoin::Pending(operation) = join {
-                    self.begin(operation);
+                    self.expect_response(operation);
                 }
             }
             4 => {
                 let cleanup = self.manager.start_cleanup(&self.groups, self.now);
                 if let Cleanup::Started(operation) = cleanup {
-                    self.begin(operation);
+                    self.expect_response(operation);
                 }
             }
             5 => self.heartbeat(),
@@ -164,8 +164,8 @@ impl Host<'_> {
             11 | 12 => self.report_write(),
             13 | 14 => self.report_call(),
             15 => {
-                self.now = self.now.saturating_add(self.input.number());
-                self.tick();
+                self.now = self.now.saturating_add(self.input.int64());
+                self.handle_timeouts();
             }
             16 => {
                 let now = self.input.time();
@@ -177,8 +177,8 @@ impl Host<'_> {
         }
     }
 
-    fn begin(&mut self, operation: OperationId) {
-        assert!(self.waiting.insert(operation), "{operation:?} is under way");
+    fn expect_response(&mut self, operation: OperationId) {
+        assert!(self.awaiting_response.insert(operation), "{operation:?} is already in progress");
     }
 
     fn push(&mut self) {
@@ -194,13 +194,13 @@ impl Host<'_> {
             description: Description::WellFormed,
         };
         let operation = self.manager.push(&request, &self.groups, &mut self.input, self.now);
-        self.begin(operation);
+        self.expect_response(operation);
     }
 
     fn delete_groups(&mut self) {
         let ids: Vec<_> = (0..self.input.below(4)).map(|_| self.input.id()).collect();
         let operation = self.manager.delete_groups(ids, &self.groups, self.now);
-        self.begin(operation);
+        self.expect_response(operation);
     }
 
     fn heartbeat(&mut self) {
@@ -219,11 +219,11 @@ impl Host<'_> {
     }
 
     fn describe(&mut self) {
-        let endings =
+        let call_results =
             [GetEnding::Found, GetEnding::Missing, GetEnding::Failed, GetEnding::Unreadable];
-        let (group_id, ending) = (self.input.id(), endings[self.input.below(4)]);
+        let (group_id, call_result) = (self.input.id(), call_results[self.input.below(4)]);
         if let Some(epoch) = TopologyEpoch::new(self.input.int32()) {
-            self.manager.described(group_id, epoch, ending, &self.groups);
+            self.manager.described(group_id, epoch, call_result, &self.groups);
         }
     }
 
@@ -250,7 +250,10 @@ impl Host<'_> {
             None => return,
             Some(TopologyEffect::Write { operation, beliefs, .. }) => {
                 for write in beliefs {
-                    let known = IDS.iter().find(|id| ***id == *write.group_id).expect("an id");
+                    let known = GROUP_IDS
+                        .iter()
+                        .find(|id| ***id == *write.group_id)
+                        .expect("a known group id");
                     if let Some(group) = self.groups.0[0].get_mut(known) {
                         group.belief = write.belief;
                     }
@@ -261,16 +264,16 @@ impl Host<'_> {
             }
             Some(TopologyEffect::AwaitCommit { operation }) => return self.writes.push(operation),
             Some(TopologyEffect::Set { call, .. }) => {
-                self.issued.insert(call.token());
+                self.issued_tokens.insert(call.token());
                 return self.calls.push(Call::Set(call));
             }
             Some(TopologyEffect::Delete(call)) => {
-                self.issued.insert(call.token());
+                self.issued_tokens.insert(call.token());
                 return self.calls.push(Call::Delete(call));
             }
-            // A timer may have started the cleanup cycle, so it need not be in `waiting`.
+            // A timer may have started the cleanup cycle, so it need not be in `awaiting_response`.
             Some(TopologyEffect::CleanupEnded { operation }) => {
-                self.waiting.remove(&operation);
+                self.awaiting_response.remove(&operation);
                 return;
             }
             Some(
@@ -282,17 +285,17 @@ impl Host<'_> {
             ) => operation,
             Some(other) => panic!("an effect that this host does not know: {other:?}"),
         };
-        assert!(self.waiting.remove(&completed), "{completed:?} has two responses");
+        assert!(self.awaiting_response.remove(&completed), "{completed:?} has two responses");
     }
 
     fn report_write(&mut self) {
         if self.writes.is_empty() {
             return;
         }
-        let at = self.input.below(self.writes.len());
+        let index = self.input.below(self.writes.len());
         // Some writes are reported twice.
         let operation =
-            if self.input.byte() == 0 { self.writes[at] } else { self.writes.remove(at) };
+            if self.input.byte() == 0 { self.writes[index] } else { self.writes.remove(index) };
         let result = match self.input.below(4) {
             0 => Err(ErrorCode::NotEnoughReplicas),
             1 => Err(ErrorCode::GroupIdNotFound),
@@ -308,8 +311,8 @@ impl Host<'_> {
         if self.calls.is_empty() {
             return;
         }
-        let at = self.input.below(self.calls.len());
-        let ending = match self.input.below(8) {
+        let index = self.input.below(self.calls.len());
+        let call_result = match self.input.below(8) {
             0 => Ending::Refused(None),
             1 => Ending::Failed(Some("no".into())),
             2 => Ending::FailedWithoutCause,
@@ -317,21 +320,21 @@ impl Host<'_> {
             _ => Ending::Done,
         };
         let is_reported_twice = self.input.byte() == 0;
-        self.end(at, ending);
+        self.complete_call(index, call_result);
         if !is_reported_twice {
-            self.calls.remove(at);
+            self.calls.remove(index);
         }
     }
 
-    fn end(&mut self, at: usize, ending: Ending) {
+    fn complete_call(&mut self, index: usize, call_result: Ending) {
         let (groups, random, now) = (&self.groups, &mut self.input, self.now);
-        match &self.calls[at] {
-            Call::Set(call) => self.manager.set_ended(call, ending, groups, random, now),
-            Call::Delete(call) => self.manager.delete_ended(call, ending, groups, random, now),
+        match &self.calls[index] {
+            Call::Set(call) => self.manager.set_ended(call, call_result, groups, random, now),
+            Call::Delete(call) => self.manager.delete_ended(call, call_result, groups, random, now),
         }
     }
 
-    fn tick(&mut self) {
+    fn handle_timeouts(&mut self) {
         self.manager.handle_timeout(&self.groups, &mut self.input, self.now);
         let next = self.manager.next_deadline();
         assert!(next.is_none_or(|next| next > self.now), "{next:?} at {:?}", self.now);
@@ -346,8 +349,8 @@ impl Host<'_> {
             self.manager = manager;
             // An operation that the mutation has removed gets no response.
             let is_kept = |id: &OperationId| state.operations.iter().any(|it| it.0 == *id);
-            self.waiting.retain(is_kept);
-            self.issued.extend(state.calls.iter().map(|call| call.token));
+            self.awaiting_response.retain(is_kept);
+            self.issued_tokens.extend(state.calls.iter().map(|call| call.token));
         }
     }
 
@@ -355,11 +358,11 @@ impl Host<'_> {
         if let Some(state) = self.manager.export() {
             let is_kept = |id: &OperationId| state.operations.iter().any(|it| it.0 == *id);
             assert!(
-                self.waiting.iter().all(is_kept),
+                self.awaiting_response.iter().all(is_kept),
                 "{:?} is missing from the state",
-                self.waiting
+                self.awaiting_response
             );
-            let is_issued = state.calls.iter().all(|call| self.issued.contains(&call.token));
+            let is_issued = state.calls.iter().all(|call| self.issued_tokens.contains(&call.token));
             assert!(is_issued, "a call is awaited that is never made: {:?}", state.calls);
             let config = self.manager.config().clone();
             let imported =
@@ -379,13 +382,17 @@ impl Host<'_> {
                 self.manager.written(operation, Ok(()), &self.groups, &mut self.input, self.now);
             }
             while !self.calls.is_empty() {
-                self.end(0, Ending::Done);
+                self.complete_call(0, Ending::Done);
                 self.calls.remove(0);
             }
-            self.tick();
+            self.handle_timeouts();
             if !self.manager.has_effects() && self.manager.operation_count() == 0 {
-                assert!(self.waiting.is_empty(), "no response: {:?}", self.waiting);
-                assert!(IDS.iter().all(|id| !self.manager.is_busy(id)));
+                assert!(
+                    self.awaiting_response.is_empty(),
+                    "no response: {:?}",
+                    self.awaiting_response
+                );
+                assert!(GROUP_IDS.iter().all(|id| !self.manager.is_busy(id)));
                 return;
             }
         }
@@ -396,7 +403,7 @@ impl Host<'_> {
 /// Mutates one field of the state, or none.
 fn mutate_state(state: &mut TopologyState, input: &mut Input<'_>) {
     let kind = input.below(16);
-    let at = input.below(4);
+    let index = input.below(4);
     match kind {
         0 => state.next_operation = arbitrary_counter(input),
         1 => state.next_token = Token::new(input.int32(), arbitrary_counter(input)),
@@ -410,36 +417,36 @@ fn mutate_state(state: &mut TopologyState, input: &mut Input<'_>) {
             }
         }
         6 => {
-            if let Some(call) = state.calls.get_mut(at) {
+            if let Some(call) = state.calls.get_mut(index) {
                 call.ends = input.time();
             }
         }
         7 => {
-            if let Some(call) = state.calls.get_mut(at) {
+            if let Some(call) = state.calls.get_mut(index) {
                 call.token = Token::new(input.int32(), arbitrary_counter(input));
             }
         }
         8 => {
-            if let Some(call) = state.calls.get_mut(at) {
+            if let Some(call) = state.calls.get_mut(index) {
                 call.index = input.below(8);
             }
         }
         9 => {
-            if let Some((_, window)) = state.push_windows.get_mut(at) {
+            if let Some((_, window)) = state.push_windows.get_mut(index) {
                 (window.attempts, window.epoch, window.ends) =
                     (input.int32(), input.int32(), input.time());
             }
         }
-        10 if at < state.operations.len() => drop(state.operations.swap_remove(at)),
-        11 if at < state.calls.len() => drop(state.calls.drain(at..=at)),
+        10 if index < state.operations.len() => drop(state.operations.swap_remove(index)),
+        11 if index < state.calls.len() => drop(state.calls.drain(index..=index)),
         12 => state.shard = None,
         _ => {}
     }
 }
 
 /// Returns a counter value that the import rejects, or that is too small for any run to overflow.
-#[allow(clippy::cast_sign_loss, reason = "negative numbers become high ones")]
+#[allow(clippy::cast_sign_loss, reason = "negative values become large counters")]
 fn arbitrary_counter(input: &mut Input<'_>) -> u64 {
-    let number = input.number();
+    let number = input.int64();
     if number < 0 { number as u64 } else { number.min(1 << 62) as u64 }
 }

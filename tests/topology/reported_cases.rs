@@ -1,6 +1,8 @@
-//! Scenarios from public Kafka bug reports, named after their tickets.
+//! Scenarios from public Kafka bug reports about topology descriptions (KIP-1331), named after
+//! their tickets. A stored epoch of -1 means no description, and -2 uncertain. The barrier is the
+//! write of -2 before a plugin call.
 
-use crate::driver::{broker_of, complete_all};
+use crate::driver::{broker_with_groups, complete_all};
 use crate::streams_broker::{Behaviour, Broker, Event, Group, Response};
 use core::num::NonZeroU32;
 use kafka_coordination::topology::{
@@ -22,7 +24,7 @@ fn group(stored: i32, members: &[&str]) -> Group {
     group
 }
 
-fn stored(broker: &Broker, group_id: &str) -> i32 {
+fn stored_epoch(broker: &Broker, group_id: &str) -> i32 {
     broker.log.latest.streams(group_id).unwrap().belief.stored.to_record()
 }
 
@@ -43,30 +45,30 @@ fn describe_group(broker: &Broker) -> Describe {
     })
 }
 
-/// Crash points of a push.
+/// The broker crashes after each step of a push (`StreamsGroupTopologyDescriptionUpdate`).
 #[test]
 fn kafka_20748_a_push_recovers_from_a_crash_at_every_step() {
     const NOT_STORED: Describe = Describe::Answer(DescriptionStatus::NotStored);
-    for (steps, expected_stored, held, is_requested, is_deletable, described) in [
+    for (steps, expected_stored, plugin_epoch, is_requested, is_deletable, described) in [
         (0, -1, None, true, false, NOT_STORED),
         (1, -2, None, true, true, NOT_STORED),
         (2, -2, Some(3), true, true, NOT_STORED),
         (3, 3, Some(3), false, true, Describe::Ask(epoch(3))),
     ] {
-        let mut broker = broker_of(&[("g", group(-1, &["m"]))]);
+        let mut broker = broker_with_groups(&[("g", group(-1, &["m"]))]);
         if steps >= 1 {
             broker.push(0, "g", "m", 3);
         }
         if steps >= 2 {
-            // The plugin call has succeeded. The crash loses the final record, unless it comes one
-            // step later.
+            // The plugin call has succeeded. The final record is lost in the crash, unless `steps`
+            // is 3.
             broker.log.commits_at_once = steps >= 3;
             broker.complete_call(0, Behaviour::Success);
         }
         broker.restart(false);
         broker.log.commits_at_once = true;
-        assert_eq!(stored(&broker, "g"), expected_stored, "{steps} steps");
-        assert_eq!(broker.plugin.description_epoch("g"), held, "{steps} steps");
+        assert_eq!(stored_epoch(&broker, "g"), expected_stored, "{steps} steps");
+        assert_eq!(broker.plugin.description_epoch("g"), plugin_epoch, "{steps} steps");
         assert_eq!(describe_group(&broker), described, "{steps} steps");
         assert_eq!(requests_description(&mut broker, "n"), is_requested, "{steps} steps");
         for member in ["m", "n"] {
@@ -78,7 +80,7 @@ fn kafka_20748_a_push_recovers_from_a_crash_at_every_step() {
         let deletes = broker.events.iter().filter(|it| matches!(it, Event::Delete { .. })).count();
         assert_eq!(deletes == 1, is_deletable, "{steps} steps");
         assert_eq!(
-            (stored(&broker, "g"), broker.plugin.description_epoch("g")),
+            (stored_epoch(&broker, "g"), broker.plugin.description_epoch("g")),
             (-1, None),
             "{steps} steps"
         );
@@ -90,7 +92,7 @@ fn kafka_20748_a_push_recovers_from_a_crash_at_every_step() {
 #[test]
 fn kafka_20623_a_heartbeat_requests_the_description_if_all_conditions_hold() {
     let now = Monotonic::from_millis(0);
-    let groups = broker_of(&[("g", group(-1, &["m"]))]).log.groups();
+    let groups = broker_with_groups(&[("g", group(-1, &["m"]))]).log.groups();
     let belief = |stored, failed| Belief::from_record(stored, failed).unwrap();
     let base = Heartbeat {
         group_id: "g",
@@ -114,7 +116,7 @@ fn kafka_20623_a_heartbeat_requests_the_description_if_all_conditions_hold() {
     let mut absent = manager(Plugin::Absent);
     assert!(!is_requested_by(&mut absent, &base));
     assert_eq!(absent.push_window("g"), None);
-    for refused in [
+    for not_requested in [
         Heartbeat { version: 0, ..base },
         Heartbeat { member_epoch: -1, ..base },
         Heartbeat { member_epoch: -2, ..base },
@@ -125,8 +127,8 @@ fn kafka_20623_a_heartbeat_requests_the_description_if_all_conditions_hold() {
         Heartbeat { statuses: &[1, 0], ..base },
     ] {
         let mut manager = manager(present);
-        assert!(!is_requested_by(&mut manager, &refused), "{refused:?}");
-        assert_eq!(manager.push_window("g"), None, "{refused:?}");
+        assert!(!is_requested_by(&mut manager, &not_requested), "{not_requested:?}");
+        assert_eq!(manager.push_window("g"), None, "{not_requested:?}");
     }
     for requested in [
         base,
@@ -201,12 +203,12 @@ fn kafka_20623_only_the_plugins_result_changes_a_backoff_window() {
     for (member, pushed, error) in
         [("unknown", 3, ErrorCode::UnknownMemberId), ("m", 4, ErrorCode::InvalidRequest)]
     {
-        let mut broker = broker_of(&[("g", group(-1, &["m"]))]);
+        let mut broker = broker_with_groups(&[("g", group(-1, &["m"]))]);
         broker.push(0, "g", member, pushed);
         assert_eq!(broker.responses[&0], Response::Push { error, message: None });
         assert_eq!(broker.manager.push_window("g"), None);
     }
-    let mut broker = broker_of(&[]);
+    let mut broker = broker_with_groups(&[]);
     broker.push(0, "g", "m", 3);
     let error = ErrorCode::GroupIdNotFound;
     assert_eq!(broker.responses[&0], Response::Push { error, message: None });
@@ -217,7 +219,7 @@ fn kafka_20623_only_the_plugins_result_changes_a_backoff_window() {
         (Behaviour::PermanentFailure, false),
         (Behaviour::Success, false),
     ] {
-        let mut broker = broker_of(&[("g", group(-1, &["m"]))]);
+        let mut broker = broker_with_groups(&[("g", group(-1, &["m"]))]);
         assert!(requests_description(&mut broker, "n"));
         broker.plugin.on_set = behaviour;
         broker.push(0, "g", "m", 3);
@@ -225,10 +227,10 @@ fn kafka_20623_only_the_plugins_result_changes_a_backoff_window() {
     }
 }
 
-/// Pushes and conversions have separate backoff windows.
+/// Pushes and conversions to a classic group have separate backoff windows.
 #[test]
 fn kafka_20748_a_failed_conversion_does_not_change_the_push_backoff() {
-    let mut broker = broker_of(&[("g", group(3, &["m"]))]);
+    let mut broker = broker_with_groups(&[("g", group(3, &["m"]))]);
     broker.heartbeat(0, "g", "m", -1, 1, None);
     broker.plugin.on_delete = Behaviour::TransientFailure;
     broker.classic_join(1, "g", "");
@@ -274,20 +276,20 @@ fn kafka_20624_only_the_description_of_the_current_topology_is_served() {
         assert_eq!(present.describe(&described(Some(3), stored)), not_stored);
     }
     assert_eq!(present.describe(&described(Some(3), 3)), Describe::Ask(epoch(3)));
-    for (ending, status) in [
+    for (call_result, status) in [
         (GetEnding::Found, DescriptionStatus::Available),
         (GetEnding::Missing, DescriptionStatus::NotStored),
         (GetEnding::Failed, DescriptionStatus::Error),
         (GetEnding::Unreadable, DescriptionStatus::Error),
     ] {
-        assert_eq!(ending.status(), status);
+        assert_eq!(call_result.status(), status);
     }
 }
 
 /// `DeleteGroups` while some plugin calls fail.
 #[test]
 fn kafka_20748_delete_groups_keeps_what_the_plugin_did_not_delete() {
-    let mut broker = broker_of(&[
+    let mut broker = broker_with_groups(&[
         ("a", group(3, &[])),
         ("b", group(3, &[])),
         ("c", group(3, &["m"])),
@@ -304,7 +306,7 @@ fn kafka_20748_delete_groups_keeps_what_the_plugin_did_not_delete() {
     broker.delete_groups(1, ["a", "b", "c", "d"].map(str::to_owned).into());
     let Event::Append { records, .. } = &broker.events[0] else { panic!("no barrier") };
     assert_eq!(records.keys().collect::<Vec<_>>(), ["a", "b"]);
-    assert_eq!(["a", "b", "c", "d"].map(|id| stored(&broker, id)), [-2, -2, 3, -1]);
+    assert_eq!(["a", "b", "c", "d"].map(|id| stored_epoch(&broker, id)), [-2, -2, 3, -1]);
 
     broker.complete_call(0, Behaviour::Success);
     broker.complete_call(1, Behaviour::TransientFailure);
@@ -316,14 +318,14 @@ fn kafka_20748_delete_groups_keeps_what_the_plugin_did_not_delete() {
     ]);
     assert_eq!(broker.responses[&1], Response::DeleteGroups { results });
     assert_eq!(broker.log.latest.0.keys().collect::<Vec<_>>(), ["b", "c"]);
-    assert_eq!(["b", "c"].map(|id| stored(&broker, id)), [-2, 3]);
+    assert_eq!(["b", "c"].map(|id| stored_epoch(&broker, id)), [-2, 3]);
     assert_eq!(broker.manager.push_window("a"), None);
     assert!(broker.manager.push_window("b").is_some());
 }
 
 #[test]
 fn kafka_20748_without_a_barrier_the_plugin_is_not_called() {
-    let mut broker = broker_of(&[("a", group(3, &[])), ("d", group(-1, &[]))]);
+    let mut broker = broker_with_groups(&[("a", group(3, &[])), ("d", group(-1, &[]))]);
     broker.log.errors.push_back(ErrorCode::NotEnoughReplicas);
     broker.delete_groups(0, ["a", "d"].map(str::to_owned).into());
     let code = ErrorCode::CoordinatorNotAvailable;
@@ -338,10 +340,11 @@ fn kafka_20748_without_a_barrier_the_plugin_is_not_called() {
     assert_eq!(broker.events, [tombstone], "no barrier if nothing is stored");
 }
 
-/// The race that KAFKA-20748 documents: a set takes effect after a delete, and reports a failure.
+/// The race that KAFKA-20748 documents: a set call takes effect after a delete call, and reports a
+/// failure.
 #[test]
 fn kafka_20748_a_push_during_a_delete_is_rejected_and_requested_again() {
-    let mut broker = broker_of(&[("g", group(3, &[]))]);
+    let mut broker = broker_with_groups(&[("g", group(3, &[]))]);
     broker.cleanup(0);
     assert!(requests_description(&mut broker, "m"));
     broker.push(1, "g", "m", 3);
@@ -349,13 +352,13 @@ fn kafka_20748_a_push_during_a_delete_is_rejected_and_requested_again() {
     assert!(matches!(broker.responses[&1], Response::Push { error: it, .. } if it == error));
     assert_eq!(broker.plugin.pending(), [0], "only the delete is pending");
     broker.complete_call(0, Behaviour::Success);
-    assert_eq!((stored(&broker, "g"), broker.plugin.description_epoch("g")), (-1, None));
+    assert_eq!((stored_epoch(&broker, "g"), broker.plugin.description_epoch("g")), (-1, None));
 
     assert!(
         requests_description(&mut broker, "n"),
-        "as long as the group lives, a heartbeat asks again"
+        "while the group has members, a heartbeat response requests the description again"
     );
     broker.push(2, "g", "n", 3);
     complete_all(&mut broker);
-    assert_eq!((stored(&broker, "g"), broker.plugin.description_epoch("g")), (3, Some(3)));
+    assert_eq!((stored_epoch(&broker, "g"), broker.plugin.description_epoch("g")), (3, Some(3)));
 }

@@ -37,24 +37,24 @@ impl Group {
 
 /// The latest and the committed state of the group.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct View {
+pub(crate) struct GroupView {
     pub(crate) latest: Group,
     pub(crate) committed: Group,
 }
 
-/// A call of the plugin, as the plugin sees it.
+/// A call to the topology description plugin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Call {
     pub(crate) token: Token,
     /// The topology epoch of a set call; `None` for a delete call.
-    pub(crate) sets: Option<TopologyEpoch>,
+    pub(crate) set_epoch: Option<TopologyEpoch>,
 }
 
 /// The result of a call, as it is reported to the coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum CallResult {
     Done,
-    Refused,
+    Rejected,
     Failed,
 }
 
@@ -65,7 +65,7 @@ pub(crate) enum Effect {
         operation: u64,
         belief: Belief,
     },
-    Await {
+    AwaitCommit {
         operation: u64,
     },
     Call(Call),
@@ -77,53 +77,54 @@ pub(crate) enum Effect {
 
 /// A coordinator of the group.
 pub(crate) trait Coordinator: Clone + Debug {
-    /// Whether the plugin fences calls by token. If not, a new coordinator makes no call until the
+    /// Whether the plugin checks fencing tokens. If not, a new coordinator makes no call until the
     /// calls of earlier coordinators can no longer take effect.
-    const FENCES: bool = true;
+    const USES_FENCING_TOKENS: bool = true;
 
     /// Creates a coordinator whose shard is loaded.
-    fn new(leader_epoch: i32, view: View) -> Self;
+    fn new(leader_epoch: i32, view: GroupView) -> Self;
     /// Unloads and reloads the shard in the same process.
-    fn reload_shard(&mut self, leader_epoch: i32, view: View);
-    fn push(&mut self, view: View);
-    fn cleanup(&mut self, view: View);
-    fn delete_groups(&mut self, view: View);
-    fn classic_join(&mut self, view: View);
+    fn reload_shard(&mut self, leader_epoch: i32, view: GroupView);
+    fn push(&mut self, view: GroupView);
+    fn cleanup(&mut self, view: GroupView);
+    fn delete_groups(&mut self, view: GroupView);
+    fn classic_join(&mut self, view: GroupView);
     /// Returns the operations whose next step is queued on the shard.
     fn scheduled(&self) -> Vec<u64>;
-    fn step(&mut self, operation: u64, view: View);
-    fn written(&mut self, operation: u64, is_committed: bool, view: View);
-    fn ended(&mut self, call: Call, end: CallResult, view: View);
-    fn observe(&mut self, view: View);
+    fn run_scheduled(&mut self, operation: u64, view: GroupView);
+    fn write_completed(&mut self, operation: u64, is_committed: bool, view: GroupView);
+    fn call_completed(&mut self, call: Call, call_result: CallResult, view: GroupView);
+    fn observe(&mut self, view: GroupView);
     fn poll(&mut self) -> Option<Effect>;
     /// Whether the last step of `DeleteGroups` or a conversion may continue.
-    fn may_remove(&self, view: View) -> bool;
+    fn may_remove(&self, view: GroupView) -> bool;
     /// Whether the group may expire.
-    fn may_expire(&self, view: View) -> bool;
-    /// How many operations are in progress.
-    fn operations(&self) -> usize;
+    fn may_expire(&self, view: GroupView) -> bool;
+    /// Returns the number of operations in progress.
+    fn operation_count(&self) -> usize;
     /// Reports that a get call has found no description, whether or not the plugin holds one.
-    fn get_found_nothing(&mut self, _: View) {}
+    fn get_found_nothing(&mut self, _: GroupView) {}
     /// Ends the waiting period for the calls of earlier coordinators.
-    fn wait(&mut self) {}
-    /// Hashes all state that determines future behavior. Operation ids and tokens are hashed as
-    /// their ranks in the union of the coordinator's ids and tokens with `operations` and `tokens`.
+    fn wait_for_old_calls(&mut self) {}
+    /// Hashes all state that determines future behavior. Operation ids and fencing tokens are
+    /// hashed as their indexes in the sorted union of the coordinator's ids and tokens with
+    /// `operations` and `tokens`.
     fn hash_state(
         &self,
         operations: Vec<u64>,
         tokens: Vec<Token>,
         state: &mut impl Hasher,
-    ) -> Ranks;
+    ) -> CanonicalIds;
 }
 
-/// Maps operation ids and tokens to their ranks, because they grow without bound and only their
-/// order matters.
-pub(crate) struct Ranks {
+/// Maps operation ids and fencing tokens to their indexes in sorted order, because they grow
+/// without bound and only their order matters.
+pub(crate) struct CanonicalIds {
     operations: Vec<u64>,
     tokens: Vec<Token>,
 }
 
-impl Ranks {
+impl CanonicalIds {
     pub(crate) fn new(mut operations: Vec<u64>, mut tokens: Vec<Token>) -> Self {
         operations.sort_unstable();
         operations.dedup();
@@ -133,10 +134,10 @@ impl Ranks {
     }
 
     pub(crate) fn operation(&self, operation: u64) -> usize {
-        self.operations.binary_search(&operation).expect("it was passed to `Ranks::new`")
+        self.operations.binary_search(&operation).expect("it was passed to `CanonicalIds::new`")
     }
 
     pub(crate) fn token(&self, token: Token) -> usize {
-        self.tokens.binary_search(&token).expect("it was passed to `Ranks::new`")
+        self.tokens.binary_search(&token).expect("it was passed to `CanonicalIds::new`")
     }
 }

@@ -1,22 +1,25 @@
 //! The invariants that the model checker verifies.
 
 use crate::coordinator::{CallResult, Coordinator, Group};
-use crate::world::{Action, World};
+use crate::model::{Action, ModelState};
 use kafka_coordination::topology::{Life, StoredEpoch};
 
 /// The name of an invariant, and the function that checks it in a state.
-pub(crate) type Invariant<C> = (&'static str, fn(&World<C>) -> bool);
+pub(crate) type Invariant<C> = (&'static str, fn(&ModelState<C>) -> bool);
 
 /// The invariants that Kafka also promises: once all operations have ended, the plugin holds the
 /// description of the group's stored epoch, and no description that the group has no record of.
-pub(crate) fn safety<C: Coordinator>() -> [Invariant<C>; 2] {
-    [("nothing is lost", nothing_is_lost), ("nothing is leaked", nothing_is_leaked)]
+pub(crate) fn safety_invariants<C: Coordinator>() -> [Invariant<C>; 2] {
+    [("nothing is lost", no_description_is_lost), ("nothing is leaked", no_description_is_leaked)]
 }
 
 /// The invariants that hold in every state, for both the latest and the committed group state.
-pub(crate) fn always<C: Coordinator>() -> [Invariant<C>; 6] {
+pub(crate) fn per_state_invariants<C: Coordinator>() -> [Invariant<C>; 6] {
     [
-        ("TB-1: the stored epoch is uncertain or matches each pending call", calls_are_covered),
+        (
+            "TB-1: the stored epoch is uncertain or matches each pending call",
+            stored_epoch_matches_pending_calls,
+        ),
         ("TB-2: the plugin holds the stored epoch", plugin_holds_stored_epoch),
         ("TB-3: the plugin is empty without a stored epoch", plugin_is_empty_without_stored_epoch),
         ("TB-4: the plugin is empty without a streams group", plugin_is_empty_without_group),
@@ -26,116 +29,119 @@ pub(crate) fn always<C: Coordinator>() -> [Invariant<C>; 6] {
 }
 
 /// Whether all operations and calls have ended.
-fn all_ended<C: Coordinator>(world: &World<C>) -> bool {
-    world.is_idle() && world.zombies.is_empty() && world.coordinator.operations() == 0
+fn all_completed<C: Coordinator>(state: &ModelState<C>) -> bool {
+    state.is_idle() && state.zombie_calls.is_empty() && state.coordinator.operation_count() == 0
 }
 
-fn nothing_is_lost<C: Coordinator>(world: &World<C>) -> bool {
-    let stored = world.latest.streams().map(|group| group.belief.stored);
+fn no_description_is_lost<C: Coordinator>(state: &ModelState<C>) -> bool {
+    let stored = state.latest.streams().map(|group| group.belief.stored);
     match stored {
-        Some(StoredEpoch::Held(epoch)) if all_ended(world) => world.held == Some(epoch),
+        Some(StoredEpoch::Held(epoch)) if all_completed(state) => state.plugin_epoch == Some(epoch),
         _ => true,
     }
 }
 
-fn nothing_is_leaked<C: Coordinator>(world: &World<C>) -> bool {
-    !all_ended(world)
-        || world.held.is_none()
-        || world.latest.streams().is_some_and(|group| group.belief.stored.wants_delete())
+fn no_description_is_leaked<C: Coordinator>(state: &ModelState<C>) -> bool {
+    !all_completed(state)
+        || state.plugin_epoch.is_none()
+        || state.latest.streams().is_some_and(|group| group.belief.stored.wants_delete())
 }
 
-fn states<C>(world: &World<C>) -> [Group; 2] {
-    [world.latest, world.committed]
+fn group_states<C>(state: &ModelState<C>) -> [Group; 2] {
+    [state.latest, state.committed]
 }
 
-fn calls_are_covered<C: Coordinator>(world: &World<C>) -> bool {
-    states(world).iter().all(|group| {
+fn stored_epoch_matches_pending_calls<C: Coordinator>(state: &ModelState<C>) -> bool {
+    group_states(state).iter().all(|group| {
         let stored = group.streams().map(|it| it.belief.stored);
-        world.outstanding().all(|call| match stored {
+        state.outstanding_calls().all(|call| match stored {
             Some(StoredEpoch::Uncertain) => true,
-            Some(StoredEpoch::Held(epoch)) => call.sets == Some(epoch),
-            Some(StoredEpoch::None) => call.sets.is_none(),
+            Some(StoredEpoch::Held(epoch)) => call.set_epoch == Some(epoch),
+            Some(StoredEpoch::None) => call.set_epoch.is_none(),
             None => false,
         })
     })
 }
 
-fn plugin_holds_stored_epoch<C: Coordinator>(world: &World<C>) -> bool {
-    states(world).iter().all(|group| match group.streams().map(|it| it.belief.stored) {
+fn plugin_holds_stored_epoch<C: Coordinator>(state: &ModelState<C>) -> bool {
+    group_states(state).iter().all(|group| match group.streams().map(|it| it.belief.stored) {
         Some(StoredEpoch::Held(epoch)) => {
-            world.held == Some(epoch) && world.outstanding().all(|call| call.sets.is_some())
+            state.plugin_epoch == Some(epoch)
+                && state.outstanding_calls().all(|call| call.set_epoch.is_some())
         }
         _ => true,
     })
 }
 
-fn plugin_is_empty_without_stored_epoch<C: Coordinator>(world: &World<C>) -> bool {
-    states(world).iter().all(|group| match group.streams().map(|it| it.belief.stored) {
+fn plugin_is_empty_without_stored_epoch<C: Coordinator>(state: &ModelState<C>) -> bool {
+    group_states(state).iter().all(|group| match group.streams().map(|it| it.belief.stored) {
         Some(StoredEpoch::None) => {
-            world.held.is_none() && world.outstanding().all(|call| call.sets.is_none())
+            state.plugin_epoch.is_none()
+                && state.outstanding_calls().all(|call| call.set_epoch.is_none())
         }
         _ => true,
     })
 }
 
-fn plugin_is_empty_without_group<C: Coordinator>(world: &World<C>) -> bool {
-    states(world).iter().all(|group| {
-        group.streams().is_some() || (world.held.is_none() && world.outstanding().next().is_none())
+fn plugin_is_empty_without_group<C: Coordinator>(state: &ModelState<C>) -> bool {
+    group_states(state).iter().all(|group| {
+        group.streams().is_some()
+            || (state.plugin_epoch.is_none() && state.outstanding_calls().next().is_none())
     })
 }
 
-fn no_operation_is_stuck<C: Coordinator>(world: &World<C>) -> bool {
-    !world.is_idle() || world.coordinator.operations() == 0
+fn no_operation_is_stuck<C: Coordinator>(state: &ModelState<C>) -> bool {
+    !state.is_idle() || state.coordinator.operation_count() == 0
 }
 
 /// Whether the system recovers from an idle state: a member's push is stored, and an empty group is
 /// cleaned up and expires, after which the plugin holds nothing.
-fn recovers_when_idle<C: Coordinator>(world: &World<C>) -> bool {
-    if !world.is_idle() || !world.zombies.is_empty() {
+fn recovers_when_idle<C: Coordinator>(state: &ModelState<C>) -> bool {
+    if !state.is_idle() || !state.zombie_calls.is_empty() {
         return true;
     }
-    let mut world = world.clone();
-    world.allow_all();
-    run_until_idle(&mut world, Action::Wait);
-    if let Some(group) = world.latest.streams()
+    let mut state = state.clone();
+    state.refill_budget();
+    run_until_idle(&mut state, Action::WaitForOldCalls);
+    if let Some(group) = state.latest.streams()
         && group.life == Life::Live
     {
-        run_until_idle(&mut world, Action::Push);
-        let Some(group) = world.latest.streams() else { return false };
+        run_until_idle(&mut state, Action::Push);
+        let Some(group) = state.latest.streams() else { return false };
         let is_stored = group.current.is_some_and(|current| {
-            group.belief.stored == StoredEpoch::Held(current) && world.held == Some(current)
+            group.belief.stored == StoredEpoch::Held(current) && state.plugin_epoch == Some(current)
         });
         if !is_stored {
             return false;
         }
-        run_until_idle(&mut world, Action::Leave);
+        run_until_idle(&mut state, Action::Leave);
     }
-    if world.latest.is_empty_streams() {
-        run_until_idle(&mut world, Action::Cleanup);
-        run_until_idle(&mut world, Action::Expire);
-        if world.latest != Group::Absent {
+    if state.latest.is_empty_streams() {
+        run_until_idle(&mut state, Action::Cleanup);
+        run_until_idle(&mut state, Action::Expire);
+        if state.latest != Group::Absent {
             return false;
         }
     }
-    world.held.is_none()
+    state.plugin_epoch.is_none()
 }
 
 /// Executes `first` if it is enabled, and then runs without failures until nothing is in progress.
-fn run_until_idle<C: Coordinator>(world: &mut World<C>, first: Action) {
+fn run_until_idle<C: Coordinator>(state: &mut ModelState<C>, first: Action) {
     let mut actions = Vec::new();
-    world.actions(&mut actions);
+    state.actions(&mut actions);
     if !actions.contains(&first) {
         return;
     }
-    world.apply(first);
-    while !world.is_idle() {
-        if let Some(&operation) = world.coordinator.scheduled().first() {
-            world.apply(Action::RunScheduled(operation));
-        } else if !world.pending.is_empty() {
-            world.apply(Action::Commit);
+    state.apply(first);
+    while !state.is_idle() {
+        if let Some(&operation) = state.coordinator.scheduled().first() {
+            state.apply(Action::RunScheduled(operation));
+        } else if !state.uncommitted_batches.is_empty() {
+            state.apply(Action::Commit);
         } else {
-            world.apply(Action::Land(0));
-            world.apply(Action::Report(0, CallResult::Done));
+            state.apply(Action::ApplyCall(0));
+            state.apply(Action::ReportResult(0, CallResult::Done));
         }
     }
 }

@@ -1,7 +1,8 @@
-//! A model of Kafka's coordinator: its decision tables, applied step by step, with no mutual
-//! exclusion between operations.
+//! A model of how Kafka's coordinator handles topology descriptions: its state transitions, applied
+//! step by step, with no mutual exclusion between operations. The barrier is the write that marks
+//! the stored topology epoch as uncertain before a plugin call.
 
-use crate::coordinator::{Call, CallResult, Coordinator, Effect, Group, Ranks, View};
+use crate::coordinator::{Call, CallResult, CanonicalIds, Coordinator, Effect, Group, GroupView};
 use kafka_coordination::topology::{
     Caller, Mark, Token, TopologyEpoch, after_delete, after_refusal, after_set, mark,
 };
@@ -9,7 +10,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::hash::{Hash, Hasher};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Kind {
+enum OperationKind {
     Push(TopologyEpoch),
     Cleanup,
     DeleteGroups,
@@ -33,8 +34,8 @@ enum Stage {
 }
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Kafka {
-    operations: BTreeMap<u64, (Kind, Stage)>,
+pub(crate) struct KafkaCoordinator {
+    operations: BTreeMap<u64, (OperationKind, Stage)>,
     calls: BTreeMap<Token, u64>,
     next_operation: u64,
     next_call: u64,
@@ -42,27 +43,28 @@ pub(crate) struct Kafka {
     effects: VecDeque<Effect>,
 }
 
-impl Kafka {
-    fn begin(&mut self, kind: Kind, stage: Stage) {
+impl KafkaCoordinator {
+    fn begin(&mut self, kind: OperationKind, stage: Stage) {
         self.operations.insert(self.next_operation, (kind, stage));
         self.next_operation += 1;
     }
 
-    fn set_stage(&mut self, operation: u64, kind: Kind, stage: Stage) {
+    fn set_stage(&mut self, operation: u64, kind: OperationKind, stage: Stage) {
         self.operations.insert(operation, (kind, stage));
     }
 
     /// Writes the barrier, based on the latest state.
-    fn mark(&mut self, operation: u64, kind: Kind, view: View) {
-        let caller = if matches!(kind, Kind::Push(_)) { Caller::Push } else { Caller::Delete };
+    fn write_barrier(&mut self, operation: u64, kind: OperationKind, view: GroupView) {
+        let caller =
+            if matches!(kind, OperationKind::Push(_)) { Caller::Push } else { Caller::Delete };
         match (mark(view.latest.streams().as_ref(), caller), kind) {
-            (Mark::Refused, Kind::DeleteGroups) => {
+            (Mark::Refused, OperationKind::DeleteGroups) => {
                 self.set_stage(operation, kind, Stage::RemovalQueued);
             }
             (Mark::Refused, _) => {}
             (Mark::Covered, _) => {
                 self.set_stage(operation, kind, Stage::WritingBarrier);
-                self.effects.push_back(Effect::Await { operation });
+                self.effects.push_back(Effect::AwaitCommit { operation });
             }
             (Mark::Write(belief), _) => {
                 self.set_stage(operation, kind, Stage::WritingBarrier);
@@ -72,61 +74,69 @@ impl Kafka {
     }
 
     /// Writes the final record, based on the latest state.
-    fn finish(&mut self, operation: u64, kind: Kind, end: CallResult, view: View) {
+    fn write_final_record(
+        &mut self,
+        operation: u64,
+        kind: OperationKind,
+        call_result: CallResult,
+        view: GroupView,
+    ) {
         let group = view.latest.streams();
-        let belief = match (group, kind, end) {
-            (Some(group), Kind::Push(epoch), CallResult::Done) => {
+        let belief = match (group, kind, call_result) {
+            (Some(group), OperationKind::Push(epoch), CallResult::Done) => {
                 Some(after_set(group.belief, epoch))
             }
-            (Some(group), Kind::Push(epoch), _) => Some(after_refusal(group.belief, epoch)),
+            (Some(group), OperationKind::Push(epoch), _) => {
+                Some(after_refusal(group.belief, epoch))
+            }
             (Some(group), _, _) => after_delete(group.belief),
-            (None, Kind::Push(_), _) => return,
+            (None, OperationKind::Push(_), _) => return,
             (None, _, _) => None,
         };
         self.set_stage(operation, kind, Stage::WritingFinal);
         self.effects.push_back(match belief {
             Some(belief) => Effect::Write { operation, belief },
-            None => Effect::Await { operation },
+            None => Effect::AwaitCommit { operation },
         });
     }
 }
 
-impl Coordinator for Kafka {
-    fn new(leader_epoch: i32, _: View) -> Self {
+impl Coordinator for KafkaCoordinator {
+    fn new(leader_epoch: i32, _: GroupView) -> Self {
         Self { leader_epoch, ..Self::default() }
     }
 
-    fn reload_shard(&mut self, leader_epoch: i32, view: View) {
+    fn reload_shard(&mut self, leader_epoch: i32, view: GroupView) {
         // In Kafka, operations in progress continue, and their writes may succeed after the reload.
         // The model drops these operations.
         *self = Self::new(leader_epoch, view);
     }
 
-    fn push(&mut self, view: View) {
+    fn push(&mut self, view: GroupView) {
         if let Some(epoch) = view.latest.streams().and_then(|group| group.current) {
-            self.begin(Kind::Push(epoch), Stage::BarrierQueued);
+            self.begin(OperationKind::Push(epoch), Stage::BarrierQueued);
         }
     }
 
-    fn cleanup(&mut self, view: View) {
+    fn cleanup(&mut self, view: GroupView) {
         if view.committed.streams().is_some_and(|group| group.wants_cleanup()) {
-            self.begin(Kind::Cleanup, Stage::BarrierQueued);
+            self.begin(OperationKind::Cleanup, Stage::BarrierQueued);
         }
     }
 
-    fn delete_groups(&mut self, view: View) {
+    fn delete_groups(&mut self, view: GroupView) {
         let is_stored =
             view.committed.streams().is_some_and(|group| group.belief.stored.wants_delete());
         self.begin(
-            Kind::DeleteGroups,
+            OperationKind::DeleteGroups,
             if is_stored { Stage::BarrierQueued } else { Stage::RemovalQueued },
         );
     }
 
-    fn classic_join(&mut self, view: View) {
+    fn classic_join(&mut self, view: GroupView) {
         match view.latest {
             Group::Streams(group) if group.wants_cleanup() => {
-                self.begin(Kind::Conversion, Stage::BarrierQueued);
+                self.begin(OperationKind::Conversion, Stage::BarrierQueued);
             }
             _ => self.effects.push_back(Effect::Convert),
         }
@@ -140,18 +150,20 @@ impl Coordinator for Kafka {
         scheduled.map(|(operation, _)| *operation).collect()
     }
 
-    fn step(&mut self, operation: u64, view: View) {
+    fn run_scheduled(&mut self, operation: u64, view: GroupView) {
         let Some((kind, stage)) = self.operations.remove(&operation) else { return };
         match stage {
-            Stage::BarrierQueued => self.mark(operation, kind, view),
-            Stage::FinalWriteQueued(end) => self.finish(operation, kind, end, view),
-            Stage::RemovalQueued if kind == Kind::Conversion => {
+            Stage::BarrierQueued => self.write_barrier(operation, kind, view),
+            Stage::FinalWriteQueued(call_result) => {
+                self.write_final_record(operation, kind, call_result, view);
+            }
+            Stage::RemovalQueued if kind == OperationKind::Conversion => {
                 self.effects.push_back(Effect::Convert);
                 self.set_stage(operation, kind, Stage::FinalWriteAfterJoinQueued);
             }
             Stage::RemovalQueued => self.effects.push_back(Effect::Tombstone),
             Stage::FinalWriteAfterJoinQueued => {
-                self.finish(operation, kind, CallResult::Done, view);
+                self.write_final_record(operation, kind, CallResult::Done, view);
             }
             Stage::WritingBarrier | Stage::Calling | Stage::WritingFinal => {
                 self.set_stage(operation, kind, stage);
@@ -159,54 +171,56 @@ impl Coordinator for Kafka {
         }
     }
 
-    fn written(&mut self, operation: u64, is_committed: bool, _: View) {
+    fn write_completed(&mut self, operation: u64, is_committed: bool, _: GroupView) {
         let Some((kind, stage)) = self.operations.remove(&operation) else { return };
         match (stage, kind, is_committed) {
             (Stage::WritingBarrier, _, true) => {
                 let token = Token::new(self.leader_epoch, self.next_call);
                 self.next_call += 1;
                 self.calls.insert(token, operation);
-                let sets = if let Kind::Push(epoch) = kind { Some(epoch) } else { None };
+                let set_epoch =
+                    if let OperationKind::Push(epoch) = kind { Some(epoch) } else { None };
                 self.set_stage(operation, kind, Stage::Calling);
-                self.effects.push_back(Effect::Call(Call { token, sets }));
+                self.effects.push_back(Effect::Call(Call { token, set_epoch }));
             }
             // The group is removed whether or not the final write was committed.
-            (Stage::WritingFinal, Kind::DeleteGroups, _) => {
+            (Stage::WritingFinal, OperationKind::DeleteGroups, _) => {
                 self.set_stage(operation, kind, Stage::RemovalQueued);
             }
             _ => {}
         }
     }
 
-    fn ended(&mut self, call: Call, end: CallResult, _: View) {
+    fn call_completed(&mut self, call: Call, call_result: CallResult, _: GroupView) {
         let Some(operation) = self.calls.remove(&call.token) else { return };
         let Some((kind, _)) = self.operations.remove(&operation) else { return };
-        match (kind, end) {
-            (Kind::Conversion, CallResult::Done) => {
+        match (kind, call_result) {
+            (OperationKind::Conversion, CallResult::Done) => {
                 self.set_stage(operation, kind, Stage::RemovalQueued);
             }
-            (Kind::Push(_), CallResult::Done | CallResult::Refused) | (_, CallResult::Done) => {
-                self.set_stage(operation, kind, Stage::FinalWriteQueued(end));
+            (OperationKind::Push(_), CallResult::Done | CallResult::Rejected)
+            | (_, CallResult::Done) => {
+                self.set_stage(operation, kind, Stage::FinalWriteQueued(call_result));
             }
             _ => {}
         }
     }
 
-    fn observe(&mut self, _: View) {}
+    fn observe(&mut self, _: GroupView) {}
 
     fn poll(&mut self) -> Option<Effect> {
         self.effects.pop_front()
     }
 
-    fn may_remove(&self, _: View) -> bool {
+    fn may_remove(&self, _: GroupView) -> bool {
         true
     }
 
-    fn may_expire(&self, view: View) -> bool {
+    fn may_expire(&self, view: GroupView) -> bool {
         view.latest.streams().is_none_or(|group| !group.belief.stored.blocks_expiry())
     }
 
-    fn operations(&self) -> usize {
+    fn operation_count(&self) -> usize {
         self.operations.len()
     }
 
@@ -215,16 +229,16 @@ impl Coordinator for Kafka {
         mut operations: Vec<u64>,
         mut tokens: Vec<Token>,
         state: &mut impl Hasher,
-    ) -> Ranks {
+    ) -> CanonicalIds {
         operations.extend(self.operations.keys().chain(self.calls.values()));
         tokens.extend(self.calls.keys());
-        let ranks = Ranks::new(operations, tokens);
+        let canonical_ids = CanonicalIds::new(operations, tokens);
         for (operation, progress) in &self.operations {
-            (ranks.operation(*operation), progress).hash(state);
+            (canonical_ids.operation(*operation), progress).hash(state);
         }
         for (token, operation) in &self.calls {
-            (ranks.token(*token), ranks.operation(*operation)).hash(state);
+            (canonical_ids.token(*token), canonical_ids.operation(*operation)).hash(state);
         }
-        ranks
+        canonical_ids
     }
 }

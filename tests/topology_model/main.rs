@@ -1,13 +1,13 @@
 //! Exhaustive model checking of the barrier, the record that marks the stored topology epoch as
 //! uncertain before a plugin call. It covers every interleaving of a few operations on one group,
 //! with crashes, rejected calls, lost responses, failed writes, and calls of an old coordinator
-//! that take effect ("land") late.
+//! that take effect late.
 //!
-//! - [`world`]: a log, a plugin, and a coordinator between them. The coordinator is this crate's
-//!   `TopologyManager` ([`manager`]), or Kafka's rules built from the crate's decision tables
-//!   ([`kafka`]).
-//! - [`proof`]: with the manager no description is lost or leaked, and the invariants hold in every
-//!   state.
+//! - [`model`]: a log, a plugin, and a coordinator between them. The coordinator is this crate's
+//!   `TopologyManager` ([`manager`]), or Kafka's logic built from the crate's state transition
+//!   functions ([`kafka`]).
+//! - [`verification`]: with the manager no description is lost or leaked, and the invariants hold
+//!   in every state.
 //! - [`races`]: with Kafka's rules the same search finds the known races, which shows that the
 //!   search can detect a violation.
 //! - [`faults`]: the search also finds bugs that are injected around the manager.
@@ -27,7 +27,7 @@ mod faults;
 mod invariants;
 mod kafka;
 mod manager;
-mod proof;
+mod model;
 mod races;
 mod search;
-mod world;
+mod verification;

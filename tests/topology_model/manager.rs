@@ -2,7 +2,7 @@
 //! `DeleteGroups` has to wait for the second group, whose delete call returns in a scheduled step
 //! and always fails.
 
-use crate::coordinator::{Call, CallResult, Coordinator, Effect, GROUP, Ranks, View};
+use crate::coordinator::{Call, CallResult, CanonicalIds, Coordinator, Effect, GROUP, GroupView};
 use kafka_coordination::topology::{
     BackoffConfig, Belief, ClassicJoin, DeleteCall, Description, Ending, Fencing, GetEnding,
     Groups, Life, OperationId, Plugin, PushRequest, SetCall, StoredEpoch, StreamsGroup, Token,
@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::hash::{Hash, Hasher};
 use std::num::NonZeroU32;
 
-/// The maximum lifetime of a call, if the plugin does not fence.
+/// The maximum lifetime of a call, if the plugin does not check fencing tokens.
 const LIFETIME_MS: u8 = 1;
 
 struct ZeroRandom;
@@ -31,22 +31,22 @@ enum PluginCall {
 }
 
 /// The id of the second group.
-const OTHER: &str = "other";
+const OTHER_GROUP: &str = "other";
 
 /// The group states that the manager reads.
-struct Snapshot<const HAS_OTHER: bool>(View);
+struct Snapshot<const HAS_OTHER_GROUP: bool>(GroupView);
 
-impl<const HAS_OTHER: bool> Snapshot<HAS_OTHER> {
+impl<const HAS_OTHER_GROUP: bool> Snapshot<HAS_OTHER_GROUP> {
     fn of(group_id: &str, group: Option<StreamsGroup>) -> Option<StreamsGroup> {
         if group_id == GROUP {
             return group;
         }
         let belief = Belief { stored: StoredEpoch::Uncertain, failed: None };
-        HAS_OTHER.then_some(StreamsGroup { current: None, belief, life: Life::Empty })
+        HAS_OTHER_GROUP.then_some(StreamsGroup { current: None, belief, life: Life::Empty })
     }
 }
 
-impl<const HAS_OTHER: bool> Groups for Snapshot<HAS_OTHER> {
+impl<const HAS_OTHER_GROUP: bool> Groups for Snapshot<HAS_OTHER_GROUP> {
     fn latest(&self, group_id: &str) -> Option<StreamsGroup> {
         Self::of(group_id, self.0.latest.streams())
     }
@@ -68,31 +68,34 @@ impl<const HAS_OTHER: bool> Groups for Snapshot<HAS_OTHER> {
 pub(crate) type OneGroup = Manager<false, true>;
 /// The manager with two groups.
 pub(crate) type TwoGroups = Manager<true, true>;
-/// The manager with one group, and a plugin that does not fence.
+/// The manager with one group, and a plugin that does not check fencing tokens.
 pub(crate) type Unfenced = Manager<false, false>;
 
 #[derive(Clone, Debug)]
-pub(crate) struct Manager<const HAS_OTHER: bool, const FENCES: bool> {
+pub(crate) struct Manager<const HAS_OTHER_GROUP: bool, const USES_FENCING_TOKENS: bool> {
     inner: TopologyManager,
     now: Monotonic,
     /// The manager's operations and calls, keyed by the ids and tokens that the model uses.
     operations: BTreeMap<u64, OperationId>,
     calls: BTreeMap<Token, PluginCall>,
-    /// Delete calls for the second group, keyed by the id of the scheduled step that ends each.
+    /// Delete calls for the second group, keyed by the id of the scheduled step that completes
+    /// each.
     other_group_calls: BTreeMap<u64, DeleteCall>,
     next_step: u64,
     /// The effects of classic joins that were admitted immediately.
     effects: VecDeque<Effect>,
 }
 
-impl<const HAS_OTHER: bool, const FENCES: bool> Coordinator for Manager<HAS_OTHER, FENCES> {
-    const FENCES: bool = FENCES;
+impl<const HAS_OTHER_GROUP: bool, const USES_FENCING_TOKENS: bool> Coordinator
+    for Manager<HAS_OTHER_GROUP, USES_FENCING_TOKENS>
+{
+    const USES_FENCING_TOKENS: bool = USES_FENCING_TOKENS;
 
-    fn new(leader_epoch: i32, view: View) -> Self {
+    fn new(leader_epoch: i32, view: GroupView) -> Self {
         // The model needs no backoff windows.
         let backoff = BackoffConfig::default().with_initial_ms(0);
         let lifetime = Fencing::Lifetime { lifetime_ms: LIFETIME_MS.into() };
-        let plugin = Plugin::Present(if FENCES { Fencing::Tokens } else { lifetime });
+        let plugin = Plugin::Present(if USES_FENCING_TOKENS { Fencing::Tokens } else { lifetime });
         let config = TopologyConfig::default().with_plugin(plugin).with_backoff(backoff);
         let mut manager = Self {
             inner: TopologyManager::new(config),
@@ -103,19 +106,19 @@ impl<const HAS_OTHER: bool, const FENCES: bool> Coordinator for Manager<HAS_OTHE
             next_step: 0,
             effects: VecDeque::new(),
         };
-        manager.inner.loaded(leader_epoch, manager.now).expect("it is new");
+        manager.inner.loaded(leader_epoch, manager.now).expect("a new manager can be loaded");
         manager.observe(view);
         manager
     }
 
-    fn reload_shard(&mut self, leader_epoch: i32, view: View) {
+    fn reload_shard(&mut self, leader_epoch: i32, view: GroupView) {
         self.inner.unloaded();
         self.operations.clear();
         self.inner.loaded(leader_epoch, self.now).expect("the shard was unloaded");
         self.observe(view);
     }
 
-    fn push(&mut self, view: View) {
+    fn push(&mut self, view: GroupView) {
         let current = view.latest.streams().and_then(|group| group.current);
         let push = PushRequest {
             group_id: GROUP,
@@ -124,21 +127,21 @@ impl<const HAS_OTHER: bool, const FENCES: bool> Coordinator for Manager<HAS_OTHE
             description: Description::WellFormed,
         };
         let operation =
-            self.inner.push(&push, &Snapshot::<HAS_OTHER>(view), &mut ZeroRandom, self.now);
+            self.inner.push(&push, &Snapshot::<HAS_OTHER_GROUP>(view), &mut ZeroRandom, self.now);
         self.operations.insert(operation.number(), operation);
     }
 
-    fn cleanup(&mut self, view: View) {
-        let _ = self.inner.start_cleanup(&Snapshot::<HAS_OTHER>(view), self.now);
+    fn cleanup(&mut self, view: GroupView) {
+        let _ = self.inner.start_cleanup(&Snapshot::<HAS_OTHER_GROUP>(view), self.now);
     }
 
-    fn delete_groups(&mut self, view: View) {
-        let group_ids = [GROUP, OTHER].into_iter().take(if HAS_OTHER { 2 } else { 1 });
-        self.inner.delete_groups(group_ids, &Snapshot::<HAS_OTHER>(view), self.now);
+    fn delete_groups(&mut self, view: GroupView) {
+        let group_ids = [GROUP, OTHER_GROUP].into_iter().take(if HAS_OTHER_GROUP { 2 } else { 1 });
+        self.inner.delete_groups(group_ids, &Snapshot::<HAS_OTHER_GROUP>(view), self.now);
     }
 
-    fn classic_join(&mut self, view: View) {
-        if self.inner.classic_join(GROUP, &Snapshot::<HAS_OTHER>(view), self.now)
+    fn classic_join(&mut self, view: GroupView) {
+        if self.inner.classic_join(GROUP, &Snapshot::<HAS_OTHER_GROUP>(view), self.now)
             == ClassicJoin::Admitted
         {
             self.effects.push_back(Effect::Convert);
@@ -149,47 +152,47 @@ impl<const HAS_OTHER: bool, const FENCES: bool> Coordinator for Manager<HAS_OTHE
         self.other_group_calls.keys().copied().collect()
     }
 
-    fn step(&mut self, step: u64, view: View) {
+    fn run_scheduled(&mut self, step: u64, view: GroupView) {
         if let Some(call) = self.other_group_calls.remove(&step) {
-            let (groups, ending) = (Snapshot::<HAS_OTHER>(view), Ending::Failed(None));
-            self.inner.delete_ended(&call, ending, &groups, &mut ZeroRandom, self.now);
+            let (groups, outcome) = (Snapshot::<HAS_OTHER_GROUP>(view), Ending::Failed(None));
+            self.inner.delete_ended(&call, outcome, &groups, &mut ZeroRandom, self.now);
         }
     }
 
-    fn written(&mut self, operation: u64, is_committed: bool, view: View) {
+    fn write_completed(&mut self, operation: u64, is_committed: bool, view: GroupView) {
         let result = if is_committed { Ok(()) } else { Err(ErrorCode::RequestTimedOut) };
         if let Some(operation) = self.operations.get(&operation) {
             self.inner.written(
                 *operation,
                 result,
-                &Snapshot::<HAS_OTHER>(view),
+                &Snapshot::<HAS_OTHER_GROUP>(view),
                 &mut ZeroRandom,
                 self.now,
             );
         }
     }
 
-    fn ended(&mut self, call: Call, end: CallResult, view: View) {
-        let ending = match end {
+    fn call_completed(&mut self, call: Call, call_result: CallResult, view: GroupView) {
+        let outcome = match call_result {
             CallResult::Done => Ending::Done,
-            CallResult::Refused => Ending::Refused(None),
+            CallResult::Rejected => Ending::Refused(None),
             CallResult::Failed => Ending::Failed(None),
         };
-        let groups = Snapshot::<HAS_OTHER>(view);
+        let groups = Snapshot::<HAS_OTHER_GROUP>(view);
         match self.calls.remove(&call.token) {
             Some(PluginCall::Set(call)) => {
-                self.inner.set_ended(&call, ending, &groups, &mut ZeroRandom, self.now);
+                self.inner.set_ended(&call, outcome, &groups, &mut ZeroRandom, self.now);
             }
             Some(PluginCall::Delete(call)) => {
-                self.inner.delete_ended(&call, ending, &groups, &mut ZeroRandom, self.now);
+                self.inner.delete_ended(&call, outcome, &groups, &mut ZeroRandom, self.now);
             }
             None => {}
         }
     }
 
-    fn observe(&mut self, view: View) {
-        let groups = Snapshot::<HAS_OTHER>(view);
-        for group_id in [GROUP, OTHER] {
+    fn observe(&mut self, view: GroupView) {
+        let groups = Snapshot::<HAS_OTHER_GROUP>(view);
+        for group_id in [GROUP, OTHER_GROUP] {
             self.inner.observe(group_id, groups.latest(group_id).as_ref());
         }
     }
@@ -207,14 +210,14 @@ impl<const HAS_OTHER: bool, const FENCES: bool> Coordinator for Manager<HAS_OTHE
                 }
                 TopologyEffect::AwaitCommit { operation } => {
                     self.operations.insert(operation.number(), operation);
-                    Effect::Await { operation: operation.number() }
+                    Effect::AwaitCommit { operation: operation.number() }
                 }
                 TopologyEffect::Set { call, .. } => {
-                    let (token, sets) = (call.token(), Some(call.epoch()));
+                    let (token, set_epoch) = (call.token(), Some(call.epoch()));
                     self.calls.insert(token, PluginCall::Set(call));
-                    Effect::Call(Call { token, sets })
+                    Effect::Call(Call { token, set_epoch })
                 }
-                TopologyEffect::Delete(call) if &**call.group_id() == OTHER => {
+                TopologyEffect::Delete(call) if &**call.group_id() == OTHER_GROUP => {
                     self.other_group_calls.insert(self.next_step, call);
                     self.next_step += 1;
                     continue;
@@ -222,7 +225,7 @@ impl<const HAS_OTHER: bool, const FENCES: bool> Coordinator for Manager<HAS_OTHE
                 TopologyEffect::Delete(call) => {
                     let token = call.token();
                     self.calls.insert(token, PluginCall::Delete(call));
-                    Effect::Call(Call { token, sets: None })
+                    Effect::Call(Call { token, set_epoch: None })
                 }
                 TopologyEffect::DeleteGroups { remaining, .. } if !remaining.is_empty() => {
                     Effect::Tombstone
@@ -233,28 +236,28 @@ impl<const HAS_OTHER: bool, const FENCES: bool> Coordinator for Manager<HAS_OTHE
         }
     }
 
-    fn may_remove(&self, view: View) -> bool {
+    fn may_remove(&self, view: GroupView) -> bool {
         self.inner.may_remove(GROUP, view.latest.streams().as_ref())
     }
 
-    fn may_expire(&self, view: View) -> bool {
+    fn may_expire(&self, view: GroupView) -> bool {
         self.may_remove(view)
     }
 
-    fn get_found_nothing(&mut self, view: View) {
+    fn get_found_nothing(&mut self, view: GroupView) {
         if let Some(group) = view.latest.streams()
             && let StoredEpoch::Held(epoch) = group.belief.stored
         {
-            let groups = Snapshot::<HAS_OTHER>(view);
+            let groups = Snapshot::<HAS_OTHER_GROUP>(view);
             self.inner.described(GROUP, epoch, GetEnding::Missing, &groups);
         }
     }
 
-    fn wait(&mut self) {
+    fn wait_for_old_calls(&mut self) {
         self.now = self.now.saturating_add(LIFETIME_MS.into());
     }
 
-    fn operations(&self) -> usize {
+    fn operation_count(&self) -> usize {
         self.inner.operation_count()
     }
 
@@ -263,20 +266,21 @@ impl<const HAS_OTHER: bool, const FENCES: bool> Coordinator for Manager<HAS_OTHE
         mut operations: Vec<u64>,
         mut tokens: Vec<Token>,
         state: &mut impl Hasher,
-    ) -> Ranks {
+    ) -> CanonicalIds {
         let exported = self.inner.export().expect("all effects are polled");
         operations.extend(exported.operations.iter().map(|(id, _)| id.number()));
         tokens.extend(exported.calls.iter().map(|call| call.token));
-        let ranks = Ranks::new(operations, tokens);
+        let canonical_ids = CanonicalIds::new(operations, tokens);
         for (id, operation) in &exported.operations {
-            (ranks.operation(id.number()), operation).hash(state);
+            (canonical_ids.operation(id.number()), operation).hash(state);
         }
         for call in &exported.calls {
-            (ranks.token(call.token), ranks.operation(call.operation.number())).hash(state);
+            (canonical_ids.token(call.token), canonical_ids.operation(call.operation.number()))
+                .hash(state);
         }
-        exported.cycle.map(|id| ranks.operation(id.number())).hash(state);
+        exported.cycle.map(|id| canonical_ids.operation(id.number())).hash(state);
         exported.uncleaned.hash(state);
         self.other_group_calls.len().hash(state);
-        ranks
+        canonical_ids
     }
 }

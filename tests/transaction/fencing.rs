@@ -1,24 +1,25 @@
-//! Which `InitProducerId` is a retry and which comes from a fenced producer, also after a load.
+//! How the coordinator distinguishes a retried `InitProducerId` from the request of a fenced
+//! producer, also after it reloads its log.
 
-use crate::host::{DONE, Host, Response, TIMEOUT_MS};
+use crate::host::{Host, MARKER_WRITTEN, Response, TIMEOUT_MS};
 use kafka_coordination::transaction::{ProducerKey, TransactionError, TransactionState};
 use kafka_coordination::{ErrorCode, TransactionVersion};
 
 const FENCED: Response = Some(Err(ErrorCode::ProducerFenced));
 const CONCURRENT: Response = Some(Err(ErrorCode::ConcurrentTransactions));
-const EXHAUSTED: ProducerKey = ProducerKey::new(500, i16::MAX - 1);
+const EPOCH_EXHAUSTED: ProducerKey = ProducerKey::new(500, i16::MAX - 1);
 
 #[test]
 fn a_fenced_producer_does_not_abort_its_successor() {
     for version in [TransactionVersion::V0, TransactionVersion::V2] {
         let mut host = Host::default();
         host.version = version;
-        let (first, second) = (host.start("a"), host.start("a"));
-        let current = host.init("a", Some(second)).unwrap().unwrap().unwrap();
-        host.add("a", current, &[0]);
+        let (first, second) = (host.init_new_producer("a"), host.init_new_producer("a"));
+        let current = host.init_producer_id("a", Some(second)).unwrap().unwrap().unwrap();
+        host.add_partitions("a", current, &[0]);
         let records = host.log.len();
         for stale in [first, second, ProducerKey::new(current.id, current.epoch + 1)] {
-            assert_eq!(host.init("a", Some(stale)), FENCED);
+            assert_eq!(host.init_producer_id("a", Some(stale)), FENCED);
         }
         assert_eq!(host.log.len(), records);
         assert!(matches!(host.commit("a", current), Some(Ok(_))));
@@ -29,9 +30,9 @@ fn a_fenced_producer_does_not_abort_its_successor() {
 fn a_new_producer_or_the_current_one_aborts_the_open_transaction() {
     for sends_producer in [false, true] {
         let mut host = Host::default();
-        let producer = host.start("a");
-        host.add("a", producer, &[0]);
-        assert_eq!(host.init("a", sends_producer.then_some(producer)), CONCURRENT);
+        let producer = host.init_new_producer("a");
+        host.add_partitions("a", producer, &[0]);
+        assert_eq!(host.init_producer_id("a", sends_producer.then_some(producer)), CONCURRENT);
         assert_eq!(host.state("a"), TransactionState::PrepareAbort);
     }
 }
@@ -40,36 +41,39 @@ fn a_new_producer_or_the_current_one_aborts_the_open_transaction() {
 fn an_abort_whose_write_failed_can_be_retried_with_the_same_epoch() {
     let mut host = Host::default();
     host.version = TransactionVersion::V0;
-    let producer = host.start("a");
-    host.add("a", producer, &[0]);
+    let producer = host.init_new_producer("a");
+    host.add_partitions("a", producer, &[0]);
     host.append_error = Some(ErrorCode::NotEnoughReplicas);
-    assert_eq!(host.init("a", Some(producer)), Some(Err(ErrorCode::CoordinatorNotAvailable)));
+    assert_eq!(
+        host.init_producer_id("a", Some(producer)),
+        Some(Err(ErrorCode::CoordinatorNotAvailable))
+    );
     host.append_error = None;
-    assert_eq!(host.init("a", Some(producer)), CONCURRENT);
+    assert_eq!(host.init_producer_id("a", Some(producer)), CONCURRENT);
     assert_eq!(host.state("a"), TransactionState::PrepareAbort);
 }
 
 #[test]
 fn a_retry_gets_the_same_response_after_a_load() {
     let time_out: fn(&mut Host, ProducerKey) = |host, producer| {
-        host.add("a", producer, &[0]);
+        host.add_partitions("a", producer, &[0]);
         host.advance(i64::from(TIMEOUT_MS) + 1);
     };
     let commit: fn(&mut Host, ProducerKey) = |host, producer| {
-        host.add("a", producer, &[0]);
+        host.add_partitions("a", producer, &[0]);
         host.commit("a", producer);
     };
     let bump: fn(&mut Host, ProducerKey) = |host, producer| {
-        host.init("a", Some(producer));
+        host.init_producer_id("a", Some(producer));
     };
-    let (fresh, rotated) = (ProducerKey::new(500, 7), ProducerKey::new(1_000, 0));
+    let (low_epoch, rotated) = (ProducerKey::new(500, 7), ProducerKey::new(1_000, 0));
     let bumped = ProducerKey::new(500, 8);
     for (producer, missed_bump, next) in [
-        (fresh, time_out, bumped),
-        (fresh, commit, bumped),
-        (EXHAUSTED, time_out, rotated),
-        (EXHAUSTED, commit, rotated),
-        (EXHAUSTED, bump, rotated),
+        (low_epoch, time_out, bumped),
+        (low_epoch, commit, bumped),
+        (EPOCH_EXHAUSTED, time_out, rotated),
+        (EPOCH_EXHAUSTED, commit, rotated),
+        (EPOCH_EXHAUSTED, bump, rotated),
     ] {
         for reloads in [false, true] {
             let mut host = Host::with_producer("a", producer);
@@ -77,44 +81,53 @@ fn a_retry_gets_the_same_response_after_a_load() {
             if reloads {
                 host.reload();
             }
-            host.report_markers(DONE);
+            host.report_markers(MARKER_WRITTEN);
             if reloads {
                 host.reload();
             }
             let older = ProducerKey::new(producer.id, producer.epoch - 1);
-            assert_eq!(host.init("a", Some(older)), FENCED);
-            assert_eq!(host.init("a", Some(producer)), Some(Ok(Some(next))), "{producer:?}");
+            assert_eq!(host.init_producer_id("a", Some(older)), FENCED);
+            assert_eq!(
+                host.init_producer_id("a", Some(producer)),
+                Some(Ok(Some(next))),
+                "{producer:?}"
+            );
         }
     }
 }
 
-/// A limit that Kafka shares: the record lacks the previous epoch.
+/// A limitation that Kafka shares: the `__transaction_state` record lacks the previous producer
+/// epoch.
 #[test]
 fn a_retried_epoch_bump_within_one_producer_id_is_fenced_after_a_load() {
     let [producer, bumped, next] = [7, 8, 9].map(|epoch| ProducerKey::new(500, epoch));
     let mut host = Host::with_producer("a", producer);
-    assert_eq!(host.init("a", Some(producer)), Some(Ok(Some(bumped))));
-    assert_eq!(host.init("a", Some(producer)), Some(Ok(Some(bumped))), "a retry before the load");
+    assert_eq!(host.init_producer_id("a", Some(producer)), Some(Ok(Some(bumped))));
+    assert_eq!(
+        host.init_producer_id("a", Some(producer)),
+        Some(Ok(Some(bumped))),
+        "a retry before the load"
+    );
     host.reload();
-    assert_eq!(host.init("a", Some(producer)), FENCED);
-    assert_eq!(host.init("a", Some(bumped)), Some(Ok(Some(next))));
+    assert_eq!(host.init_producer_id("a", Some(producer)), FENCED);
+    assert_eq!(host.init_producer_id("a", Some(bumped)), Some(Ok(Some(next))));
 }
 
 #[test]
 fn a_fenced_producer_stays_fenced_after_a_load() {
-    for producer in [ProducerKey::new(500, 7), EXHAUSTED] {
+    for producer in [ProducerKey::new(500, 7), EPOCH_EXHAUSTED] {
         for times_out in [false, true] {
             let mut host = Host::with_producer("a", producer);
             if times_out {
-                host.add("a", producer, &[0]);
+                host.add_partitions("a", producer, &[0]);
                 host.advance(i64::from(TIMEOUT_MS) + 1);
-                host.report_markers(DONE);
+                host.report_markers(MARKER_WRITTEN);
             }
-            let successor = host.start("a");
-            assert_eq!(host.init("a", Some(producer)), FENCED);
+            let successor = host.init_new_producer("a");
+            assert_eq!(host.init_producer_id("a", Some(producer)), FENCED);
             host.reload();
-            assert_eq!(host.init("a", Some(producer)), FENCED, "{producer:?}");
-            assert_eq!(host.add("a", successor, &[0]), Some(Ok(None)));
+            assert_eq!(host.init_producer_id("a", Some(producer)), FENCED, "{producer:?}");
+            assert_eq!(host.add_partitions("a", successor, &[0]), Some(Ok(None)));
         }
     }
 }
@@ -124,13 +137,13 @@ fn a_failed_first_write_leaves_no_transactional_id() {
     let mut host = Host::default();
     let empty = host.coordinator.stats();
     host.append_error = Some(ErrorCode::NotEnoughReplicas);
-    assert_eq!(host.init("a", None), Some(Err(ErrorCode::CoordinatorNotAvailable)));
+    assert_eq!(host.init_producer_id("a", None), Some(Err(ErrorCode::CoordinatorNotAvailable)));
     assert_eq!(host.coordinator.describe("a"), Err(TransactionError::UnknownId));
     assert_eq!(host.coordinator.stats(), empty);
 
     host.append_error = None;
-    let producer = host.start("a");
+    let producer = host.init_new_producer("a");
     host.append_error = Some(ErrorCode::NotEnoughReplicas);
-    host.init("a", None);
+    host.init_producer_id("a", None);
     assert_eq!(host.coordinator.describe("a").unwrap().values.producer(), producer);
 }

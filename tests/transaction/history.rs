@@ -16,30 +16,30 @@ use kafka_coordination::{
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 
-pub(crate) type Id = &'static str;
+pub(crate) type TransactionalId = &'static str;
 
-const IDS: [Id; 3] = ["a", "b", "c"];
+const TRANSACTIONAL_IDS: [TransactionalId; 3] = ["a", "b", "c"];
 const TOPIC: &str = "t";
 const PARTITIONS: usize = 4;
 /// The only partition of `__transaction_state`.
-const LOG: u32 = 0;
+const STATE_PARTITION: u32 = 0;
 
 /// A client's request.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum ClientRequest {
-    Init(Option<ProducerKey>),
+    InitProducerId(Option<ProducerKey>),
     /// `AddPartitionsToTxn` for one partition.
-    Add(ProducerKey, i32),
+    AddPartition(ProducerKey, i32),
     /// `EndTxn`: `true` commits, and `false` aborts.
-    End(ProducerKey, bool),
+    EndTxn(ProducerKey, bool),
 }
 
 impl ClientRequest {
     /// The producer id and epoch in the request.
     pub(crate) const fn producer(self) -> Option<ProducerKey> {
         match self {
-            Self::Init(expected) => expected,
-            Self::Add(producer, _) | Self::End(producer, _) => Some(producer),
+            Self::InitProducerId(expected) => expected,
+            Self::AddPartition(producer, _) | Self::EndTxn(producer, _) => Some(producer),
         }
     }
 }
@@ -48,7 +48,7 @@ impl ClientRequest {
 pub(crate) enum Event {
     ClientRequest {
         request: u64,
-        id: Id,
+        id: TransactionalId,
         client_request: ClientRequest,
     },
     /// A write has completed. `is_written` is whether the records are in the log.
@@ -58,14 +58,14 @@ pub(crate) enum Event {
         is_written: bool,
     },
     /// The result of writing a marker is reported.
-    Marked {
-        id: Id,
+    MarkerResult {
+        id: TransactionalId,
         partition: i32,
         outcome: MarkOutcome,
     },
-    /// A write or marker result for a coordinator that has resigned.
+    /// The result of a write or of a marker arrives for a coordinator that has resigned.
     StaleResult,
-    /// A deadline is handled.
+    /// `handle_timeout` is called.
     Timeout,
     /// A failover: another broker becomes the coordinator.
     Failover,
@@ -74,26 +74,26 @@ pub(crate) enum Event {
 /// A record of `__transaction_state`; a tombstone has no entry.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Record {
-    pub(crate) id: Id,
+    pub(crate) id: TransactionalId,
     pub(crate) entry: Option<TransactionEntry>,
 }
 
 /// A coordinator's state of one transactional id.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct IdState {
+pub(crate) struct TransactionalIdState {
     pub(crate) entry: TransactionEntry,
     pub(crate) pending: Option<TransactionState>,
-    pub(crate) has_failed_fence: bool,
+    pub(crate) has_failed_epoch_fence: bool,
 }
 
-/// One call, its effects, and the state of all transactional ids afterwards.
+/// One call of the coordinator, its effects, and the state of all transactional ids afterwards.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Step {
     pub(crate) event: Event,
     pub(crate) sent_responses: Vec<(u64, TransactionAnswer)>,
     pub(crate) writes: Vec<Vec<Record>>,
-    pub(crate) marks: Vec<(Id, TransactionMarker, i32)>,
-    pub(crate) ids: BTreeMap<Id, IdState>,
+    pub(crate) markers: Vec<(TransactionalId, TransactionMarker, i32)>,
+    pub(crate) ids: BTreeMap<TransactionalId, TransactionalIdState>,
     /// The wall clock, in milliseconds.
     pub(crate) time: i64,
 }
@@ -104,12 +104,12 @@ pub(crate) struct History {
     pub(crate) steps: Vec<Step>,
 }
 
-enum Task {
+enum PendingIo {
     Write { epoch: i32, write: WriteId, records: Vec<Record> },
-    Mark { epoch: i32, mark: MarkId, id: Id, partition: i32 },
+    WriteMarker { epoch: i32, mark: MarkId, id: TransactionalId, partition: i32 },
 }
 
-struct Run {
+struct Simulation {
     random: SeededRandom,
     clock: ManualClock,
     version: TransactionVersion,
@@ -117,16 +117,16 @@ struct Run {
     coordinators: Coordinators<TransactionCoordinator>,
     epoch: i32,
     log: Vec<Record>,
-    tasks: Vec<Task>,
-    /// For each transactional id: a producer id and epoch that it never had, then each that a
-    /// response returned.
-    producers: BTreeMap<Id, Vec<ProducerKey>>,
+    pending_io: Vec<PendingIo>,
+    /// For each transactional id: a producer id and epoch that was never assigned to it, followed
+    /// by every pair that a response has returned.
+    producers: BTreeMap<TransactionalId, Vec<ProducerKey>>,
     /// The transactional id of each request.
-    requests: Vec<Id>,
-    slot: ProducerIdSlot,
+    requests: Vec<TransactionalId>,
+    producer_id_slot: ProducerIdSlot,
     next_producer_id: i64,
     /// Whether fault injection has stopped.
-    is_healthy: bool,
+    are_faults_stopped: bool,
     steps: Vec<Step>,
 }
 
@@ -134,7 +134,7 @@ impl History {
     /// Records the run of this seed. Nothing in the run depends on `hash_seed`.
     pub(crate) fn new(seed: u64, hash_seed: u64) -> Self {
         let version = TransactionVersion::new(u8::try_from(seed % 3).unwrap());
-        let mut run = Run {
+        let mut simulation = Simulation {
             random: SeededRandom::new(seed),
             clock: ManualClock::new(Timestamp::from_millis(1_700_000_000_000)),
             version,
@@ -145,30 +145,30 @@ impl History {
             coordinators: Coordinators::new(1),
             epoch: 0,
             log: Vec::new(),
-            tasks: Vec::new(),
-            producers: IDS.map(|id| (id, vec![ProducerKey::new(5, 0)])).into(),
+            pending_io: Vec::new(),
+            producers: TRANSACTIONAL_IDS.map(|id| (id, vec![ProducerKey::new(5, 0)])).into(),
             requests: Vec::new(),
-            slot: None,
+            producer_id_slot: None,
             next_producer_id: 1_000,
-            is_healthy: false,
+            are_faults_stopped: false,
             steps: Vec::new(),
         };
         if seed % 2 == 1 {
             // A transactional id whose producer epoch is almost exhausted.
-            let mut entry = TransactionEntry::new(500, 60_000, run.clock.timestamp());
+            let mut entry = TransactionEntry::new(500, 60_000, simulation.clock.timestamp());
             entry.values.producer_epoch = i16::MAX - 4;
-            run.log.push(Record { id: IDS[0], entry: Some(entry) });
+            simulation.log.push(Record { id: TRANSACTIONAL_IDS[0], entry: Some(entry) });
         }
-        run.fail_over();
+        simulation.fail_over();
         for _ in 0..300 {
-            run.step();
+            simulation.step();
         }
-        run.drain_without_faults();
-        Self { seed, version, steps: run.steps }
+        simulation.drain_without_faults();
+        Self { seed, version, steps: simulation.steps }
     }
 }
 
-impl Run {
+impl Simulation {
     fn below(&mut self, bound: usize) -> usize {
         self.random.below(NonZeroU32::new(bound as u32).unwrap()) as usize
     }
@@ -180,17 +180,17 @@ impl Run {
         event: Event,
         call: impl FnOnce(&mut TransactionCoordinator, &mut TransactionEnv<'_>),
     ) {
-        if !matches!(self.slot, Some(Ok(_))) {
-            self.slot = Some(Ok(self.next_producer_id));
+        if !matches!(self.producer_id_slot, Some(Ok(_))) {
+            self.producer_id_slot = Some(Ok(self.next_producer_id));
             self.next_producer_id += 1;
         }
         let mut env = TransactionEnv {
             now: self.clock.monotonic(),
             time: self.clock.timestamp(),
             transaction_version: self.version,
-            producer_id: &mut self.slot,
+            producer_id: &mut self.producer_id_slot,
         };
-        let coordinator = self.coordinators.at(LOG, epoch);
+        let coordinator = self.coordinators.at(STATE_PARTITION, epoch);
         let event = if coordinator.is_some() { event } else { Event::StaleResult };
         if let Some(coordinator) = coordinator {
             call(coordinator, &mut env);
@@ -200,13 +200,16 @@ impl Run {
 
     fn record_step(&mut self, event: Event) {
         let epoch = self.epoch;
-        let coordinator = self.coordinators.at(LOG, epoch).unwrap();
+        let coordinator = self.coordinators.at(STATE_PARTITION, epoch).unwrap();
         let inspect = coordinator.inspect();
-        let ids = inspect.entries().map(|(id, entry, pending, has_failed_fence)| {
-            (id_of(id), IdState { entry: entry.clone(), pending, has_failed_fence })
+        let ids = inspect.entries().map(|(id, entry, pending, has_failed_epoch_fence)| {
+            (
+                id_of(id),
+                TransactionalIdState { entry: entry.clone(), pending, has_failed_epoch_fence },
+            )
         });
         let ids: BTreeMap<_, _> = ids.collect();
-        let (mut responses, mut writes, mut marks) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut responses, mut writes, mut markers) = (Vec::new(), Vec::new(), Vec::new());
         while let Some(effect) = coordinator.poll_effect() {
             match effect {
                 TransactionEffect::Answer { request, answer: response } => {
@@ -220,21 +223,22 @@ impl Run {
                         records.push(Record { id, entry });
                     });
                     writes.push(records.clone());
-                    self.tasks.push(Task::Write { epoch, write, records });
+                    self.pending_io.push(PendingIo::Write { epoch, write, records });
                 }
                 TransactionEffect::Mark { mark, marker, partition } => {
-                    let has_marker_producer =
-                        |known: &IdState| known.entry.values.producer_id == marker.producer.id;
+                    let has_marker_producer = |known: &TransactionalIdState| {
+                        known.entry.values.producer_id == marker.producer.id
+                    };
                     let id = *ids.iter().find(|(_, known)| has_marker_producer(known)).unwrap().0;
                     let partition = partition.partition;
-                    marks.push((id, marker, partition));
-                    self.tasks.push(Task::Mark { epoch, mark, id, partition });
+                    markers.push((id, marker, partition));
+                    self.pending_io.push(PendingIo::WriteMarker { epoch, mark, id, partition });
                 }
             }
         }
         self.record_producers(&responses);
         let time = self.clock.timestamp().as_millis();
-        self.steps.push(Step { event, sent_responses: responses, writes, marks, ids, time });
+        self.steps.push(Step { event, sent_responses: responses, writes, markers, ids, time });
     }
 
     fn record_producers(&mut self, responses: &[(u64, TransactionAnswer)]) {
@@ -251,10 +255,10 @@ impl Run {
     fn step(&mut self) {
         match self.below(100) {
             0..55 => self.send_request(),
-            55..94 if !self.tasks.is_empty() => {
-                let task = self.below(self.tasks.len());
-                let task = self.tasks.swap_remove(task);
-                self.execute(task);
+            55..94 if !self.pending_io.is_empty() => {
+                let index = self.below(self.pending_io.len());
+                let io = self.pending_io.swap_remove(index);
+                self.execute(io);
             }
             94..98 => {
                 let ms = self.below(40_000);
@@ -268,10 +272,10 @@ impl Run {
     /// Sends a client's request, mostly with the latest producer id and epoch of its transactional
     /// id.
     fn send_request(&mut self) {
-        let id = IDS[self.below(IDS.len())];
+        let id = TRANSACTIONAL_IDS[self.below(TRANSACTIONAL_IDS.len())];
         let known = self.producers[id].len();
-        let which = if self.below(5) == 0 { self.below(known) } else { known - 1 };
-        let producer = self.producers[id][which];
+        let index = if self.below(5) == 0 { self.below(known) } else { known - 1 };
+        let producer = self.producers[id][index];
         let request = self.requests.len() as u64;
         self.requests.push(id);
         let client_version = if self.version.raises_epoch() {
@@ -279,19 +283,19 @@ impl Run {
         } else {
             TransactionVersion::V0
         };
-        let what = self.below(8);
-        let requested = match what {
-            0 => ClientRequest::Init(None),
-            1 => ClientRequest::Init(Some(producer)),
-            2..6 => ClientRequest::Add(producer, self.below(PARTITIONS) as i32),
-            _ => ClientRequest::End(producer, self.below(3) > 0),
+        let kind = self.below(8);
+        let client_request = match kind {
+            0 => ClientRequest::InitProducerId(None),
+            1 => ClientRequest::InitProducerId(Some(producer)),
+            2..6 => ClientRequest::AddPartition(producer, self.below(PARTITIONS) as i32),
+            _ => ClientRequest::EndTxn(producer, self.below(3) > 0),
         };
-        let name = RequestId(request);
+        let request_id = RequestId(request);
         self.call(
             self.epoch,
-            Event::ClientRequest { request, id, client_request: requested },
-            |coordinator, env| match requested {
-                ClientRequest::Init(expected) => {
+            Event::ClientRequest { request, id, client_request },
+            |coordinator, env| match client_request {
+                ClientRequest::InitProducerId(expected) => {
                     let init = InitProducerId {
                         transactional_id: id,
                         timeout_ms: 30_000,
@@ -299,35 +303,37 @@ impl Run {
                         keep_prepared: false,
                         expected,
                     };
-                    coordinator.init_producer_id(name, &init, env);
+                    coordinator.init_producer_id(request_id, &init, env);
                 }
-                ClientRequest::Add(producer, partition) => {
-                    let (topic, numbers) = (&TopicName::from(TOPIC), &[partition]);
-                    let partitions = &[TopicPartitions { topic, partitions: numbers }];
+                ClientRequest::AddPartition(producer, partition) => {
+                    let (topic, indexes) = (&TopicName::from(TOPIC), &[partition]);
+                    let partitions = &[TopicPartitions { topic, partitions: indexes }];
                     let add = AddPartitions {
                         transactional_id: id,
                         producer,
                         partitions,
                         client_version,
                     };
-                    coordinator.add_partitions(name, &add, env);
+                    coordinator.add_partitions(request_id, &add, env);
                 }
-                ClientRequest::End(producer, commit) => {
+                ClientRequest::EndTxn(producer, commit) => {
                     let end =
                         EndTransaction { transactional_id: id, producer, commit, client_version };
-                    coordinator.end_transaction(name, &end, env);
+                    coordinator.end_transaction(request_id, &end, env);
                 }
             },
         );
     }
 
-    fn execute(&mut self, task: Task) {
-        match task {
-            Task::Write { epoch, write, records } => {
+    fn execute(&mut self, io: PendingIo) {
+        match io {
+            PendingIo::Write { epoch, write, records } => {
                 let (is_written, result) = match self.below(20) {
-                    0 if !self.is_healthy => (false, Err(ErrorCode::NotEnoughReplicas)),
-                    1 if !self.is_healthy => (true, Err(ErrorCode::NotEnoughReplicasAfterAppend)),
-                    2 if !self.is_healthy => (false, Err(ErrorCode::MessageTooLarge)),
+                    0 if !self.are_faults_stopped => (false, Err(ErrorCode::NotEnoughReplicas)),
+                    1 if !self.are_faults_stopped => {
+                        (true, Err(ErrorCode::NotEnoughReplicasAfterAppend))
+                    }
+                    2 if !self.are_faults_stopped => (false, Err(ErrorCode::MessageTooLarge)),
                     _ => (true, Ok(())),
                 };
                 if is_written && epoch == self.epoch {
@@ -338,15 +344,19 @@ impl Run {
                     coordinator.appended(write, result, env);
                 });
             }
-            Task::Mark { epoch, mark, id, partition } => {
+            PendingIo::WriteMarker { epoch, mark, id, partition } => {
                 let outcome = match self.below(12) {
-                    0 if !self.is_healthy => MarkOutcome::Lost,
-                    1 if !self.is_healthy => MarkOutcome::Deleted,
-                    2 if !self.is_healthy => MarkOutcome::Answered(ErrorCode::NotLeaderOrFollower),
-                    3 if !self.is_healthy => MarkOutcome::Answered(ErrorCode::InvalidProducerEpoch),
+                    0 if !self.are_faults_stopped => MarkOutcome::Lost,
+                    1 if !self.are_faults_stopped => MarkOutcome::Deleted,
+                    2 if !self.are_faults_stopped => {
+                        MarkOutcome::Answered(ErrorCode::NotLeaderOrFollower)
+                    }
+                    3 if !self.are_faults_stopped => {
+                        MarkOutcome::Answered(ErrorCode::InvalidProducerEpoch)
+                    }
                     _ => MarkOutcome::Answered(ErrorCode::None),
                 };
-                let event = Event::Marked { id, partition, outcome };
+                let event = Event::MarkerResult { id, partition, outcome };
                 self.call(epoch, event, |coordinator, env| {
                     coordinator.marked(mark, [(TOPIC, partition, outcome)], env);
                 });
@@ -359,17 +369,17 @@ impl Run {
         let now = self.clock.monotonic();
         let is_due =
             |it: &mut TransactionCoordinator| it.next_deadline().is_some_and(|at| at <= now);
-        while self.coordinators.at(LOG, self.epoch).is_some_and(is_due) {
+        while self.coordinators.at(STATE_PARTITION, self.epoch).is_some_and(is_due) {
             self.call(self.epoch, Event::Timeout, TransactionCoordinator::handle_timeout);
         }
     }
 
     /// Fails over to a new coordinator, which loads the log.
     fn fail_over(&mut self) {
-        for task in 0..self.tasks.len() {
+        for index in 0..self.pending_io.len() {
             // A write in flight may or may not reach the log.
             let is_written = self.below(2) == 0;
-            if let Task::Write { epoch, records, .. } = &self.tasks[task]
+            if let PendingIo::Write { epoch, records, .. } = &self.pending_io[index]
                 && *epoch == self.epoch
                 && is_written
             {
@@ -388,34 +398,34 @@ impl Run {
             }
             next.replay(&key, entry.as_ref().map(|_| &value[..])).unwrap();
         }
-        let former = self.coordinators.elected(LOG, self.epoch, next);
+        let previous = self.coordinators.elected(STATE_PARTITION, self.epoch, next);
         let mut responses = Vec::new();
-        if let Some(mut former) = former {
-            former.close();
-            while let Some(effect) = former.poll_effect() {
+        if let Some(mut previous) = previous {
+            previous.close();
+            while let Some(effect) = previous.poll_effect() {
                 let TransactionEffect::Answer { request, answer: response } = effect else {
                     panic!()
                 };
                 responses.push((request.0, response));
             }
         }
-        assert!(self.coordinators.loaded(LOG, self.epoch));
+        assert!(self.coordinators.loaded(STATE_PARTITION, self.epoch));
         self.call(self.epoch, Event::Failover, TransactionCoordinator::loaded);
         self.steps.last_mut().unwrap().sent_responses.extend(responses);
     }
 
     /// Stops fault injection and client requests, and lets pending work complete.
     fn drain_without_faults(&mut self) {
-        self.is_healthy = true;
+        self.are_faults_stopped = true;
         for _ in 0..30 {
-            while let Some(task) = self.tasks.pop() {
-                self.execute(task);
+            while let Some(io) = self.pending_io.pop() {
+                self.execute(io);
             }
             self.advance_time(2_000);
         }
     }
 }
 
-fn id_of(id: &str) -> Id {
-    IDS.into_iter().find(|it| *it == id).unwrap()
+fn id_of(id: &str) -> TransactionalId {
+    TRANSACTIONAL_IDS.into_iter().find(|it| *it == id).unwrap()
 }

@@ -1,5 +1,5 @@
-//! A broker (the host) with one transaction coordinator, whose log appends at once, and replicates
-//! at once unless it is stalled.
+//! A broker (the host) with one transaction coordinator. Its log appends immediately, and
+//! replicates immediately unless replication is stalled.
 
 use kafka_coordination::transaction::{
     AddPartitions, EndTransaction, EntryChange, InitProducerId, MarkId, MarkOutcome,
@@ -13,7 +13,7 @@ use kafka_coordination::{
 
 pub(crate) const TOPIC: &str = "orders";
 pub(crate) const TIMEOUT_MS: i32 = 60_000;
-pub(crate) const DONE: MarkOutcome = MarkOutcome::Answered(ErrorCode::None);
+pub(crate) const MARKER_WRITTEN: MarkOutcome = MarkOutcome::Answered(ErrorCode::None);
 
 /// The result of any API: the producer id and epoch in the response, or its error code. `None`
 /// while the request is pending.
@@ -26,7 +26,7 @@ pub(crate) struct Host {
     /// While set, each append to the log fails with this error code.
     pub(crate) append_error: Option<ErrorCode>,
     /// While set, the high watermark does not move.
-    pub(crate) is_stalled: bool,
+    pub(crate) is_replication_stalled: bool,
     /// The markers whose result is not reported yet, each with its partition.
     pub(crate) markers: Vec<(MarkId, TransactionMarker, i32)>,
     pub(crate) version: TransactionVersion,
@@ -42,7 +42,7 @@ impl Host {
             config,
             log: Vec::new(),
             append_error: None,
-            is_stalled: false,
+            is_replication_stalled: false,
             markers: Vec::new(),
             version: TransactionVersion::V2,
             clock: ManualClock::new(Timestamp::from_millis(1_000_000)),
@@ -90,7 +90,7 @@ impl Host {
                         self.log.push((key.to_vec(), value.map(<[u8]>::to_vec)));
                     }
                     self.coordinator.appended_at(write.id(), result, env);
-                    if !self.is_stalled {
+                    if !self.is_replication_stalled {
                         self.high_watermark = self.log.len() as i64;
                     }
                     self.coordinator.committed(self.high_watermark, env);
@@ -127,11 +127,11 @@ impl Host {
     /// Resumes replication: advances the high watermark to the log end offset.
     pub(crate) fn replicate(&mut self) -> Response {
         let end = self.log.len() as i64;
-        (self.is_stalled, self.high_watermark) = (false, end);
+        (self.is_replication_stalled, self.high_watermark) = (false, end);
         self.call(|coordinator, env| coordinator.committed(end, env))
     }
 
-    pub(crate) fn is_due(&self) -> bool {
+    pub(crate) fn has_expired_deadline(&self) -> bool {
         self.coordinator.next_deadline().is_some_and(|at| at <= self.clock.monotonic())
     }
 
@@ -143,7 +143,7 @@ impl Host {
     pub(crate) fn advance(&mut self, ms: i64) -> Response {
         self.advance_clock(ms);
         let mut last = None;
-        while self.is_due() {
+        while self.has_expired_deadline() {
             last = self.call(TransactionCoordinator::handle_timeout).or(last);
         }
         last
@@ -155,7 +155,7 @@ impl Host {
         }
     }
 
-    pub(crate) fn init(&mut self, id: &str, expected: Option<ProducerKey>) -> Response {
+    pub(crate) fn init_producer_id(&mut self, id: &str, expected: Option<ProducerKey>) -> Response {
         let init = InitProducerId {
             transactional_id: id,
             timeout_ms: TIMEOUT_MS,
@@ -167,11 +167,16 @@ impl Host {
     }
 
     /// Sends the first `InitProducerId` of a new producer, and returns its id and epoch.
-    pub(crate) fn start(&mut self, id: &str) -> ProducerKey {
-        self.init(id, None).unwrap().unwrap().unwrap()
+    pub(crate) fn init_new_producer(&mut self, id: &str) -> ProducerKey {
+        self.init_producer_id(id, None).unwrap().unwrap().unwrap()
     }
 
-    pub(crate) fn add(&mut self, id: &str, producer: ProducerKey, partitions: &[i32]) -> Response {
+    pub(crate) fn add_partitions(
+        &mut self,
+        id: &str,
+        producer: ProducerKey,
+        partitions: &[i32],
+    ) -> Response {
         let partitions = &[TopicPartitions { topic: &TopicName::from(TOPIC), partitions }];
         let client_version = self.version;
         let add = AddPartitions { transactional_id: id, producer, partitions, client_version };

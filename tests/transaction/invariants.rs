@@ -6,7 +6,7 @@
 //! | TX-1 | [`the_log_matches_the_entries_in_memory`] |
 //! | TX-2 | [`at_most_one_record_per_id_is_in_flight`] |
 //! | TX-3 | [`an_id_is_pending_exactly_while_it_is_written_or_prepared`] |
-//! | TX-4 | [`init_returns_a_producer_that_was_never_returned_before`] |
+//! | TX-4 | [`init_producer_id_never_returns_the_same_id_and_epoch_twice`] |
 //! | TX-5 | [`producer_epochs_never_decrease_and_ids_are_not_reused`] |
 //! | TX-6 | [`no_client_gets_the_maximum_producer_epoch`] |
 //! | TX-7 | [`all_markers_of_a_transaction_agree`] |
@@ -14,7 +14,7 @@
 //! | TX-9 | [`an_acknowledged_commit_is_never_aborted`] |
 //! | TX-10 | [`markers_of_two_transactions_have_different_epochs`] |
 //! | TX-11 | [`a_fenced_producer_stays_fenced`] |
-//! | TX-12 | [`a_refused_request_changes_nothing`] |
+//! | TX-12 | [`a_rejected_request_changes_nothing`] |
 //! | TX-13 | [`late_results_change_nothing`] |
 //! | TX-14 | [`every_request_gets_one_response`] |
 //! | TX-15 | [`every_prepared_transaction_completes`] |
@@ -26,7 +26,9 @@
 //!
 //! The checks from a consumer's point of view are in [`exactly_once`](crate::exactly_once).
 
-use crate::history::{ClientRequest, Event, History, Id, IdState, Record, Step};
+use crate::history::{
+    ClientRequest, Event, History, Record, Step, TransactionalId, TransactionalIdState,
+};
 use kafka_coordination::transaction::{
     EntryChange, MarkOutcome, PartitionChange, ProducerKey, TransactionAnswer, TransactionEntry,
     TransactionState, TransactionValues, decode_transaction_value, encode_transaction_value,
@@ -52,19 +54,21 @@ fn check_all_runs(check: impl Fn(&History) + RefUnwindSafe) {
 
 impl History {
     /// Each step, with the state of the transactional ids before it.
-    fn changes(&self) -> impl Iterator<Item = (&BTreeMap<Id, IdState>, &Step)> {
+    fn transitions(
+        &self,
+    ) -> impl Iterator<Item = (&BTreeMap<TransactionalId, TransactionalIdState>, &Step)> {
         self.steps.windows(2).map(|steps| (&steps[0].ids, &steps[1]))
     }
 
     /// The requests, with their transactional ids.
-    fn requests(&self) -> BTreeMap<u64, (Id, ClientRequest)> {
-        let requested = self.steps.iter().filter_map(|step| match step.event {
-            Event::ClientRequest { request, id, client_request: requested } => {
-                Some((request, (id, requested)))
+    fn requests(&self) -> BTreeMap<u64, (TransactionalId, ClientRequest)> {
+        let requests = self.steps.iter().filter_map(|step| match step.event {
+            Event::ClientRequest { request, id, client_request } => {
+                Some((request, (id, client_request)))
             }
             _ => None,
         });
-        requested.collect()
+        requests.collect()
     }
 }
 
@@ -86,11 +90,11 @@ const fn is_error(response: &TransactionAnswer) -> bool {
     )
 }
 
-/// Whether `next` directly follows `one`: by an epoch bump, or by a new producer id after the epoch
-/// is exhausted.
-const fn follows(next: ProducerKey, one: ProducerKey) -> bool {
-    (next.id == one.id && next.epoch == one.epoch + 1)
-        || (next.epoch == 0 && one.epoch == i16::MAX - 1)
+/// Whether `next` directly follows `previous`: by an epoch bump, or by a new producer id after the
+/// epoch is exhausted.
+const fn follows(next: ProducerKey, previous: ProducerKey) -> bool {
+    (next.id == previous.id && next.epoch == previous.epoch + 1)
+        || (next.epoch == 0 && previous.epoch == i16::MAX - 1)
 }
 
 #[test]
@@ -111,23 +115,27 @@ fn the_runs_cover_every_scenario() {
                 values.is_some_and(|it| it.next_producer_id != -1),
             );
         }
-        count("a commit", step.marks.iter().any(|(_, marker, _)| marker.commit));
+        count("a commit", step.markers.iter().any(|(_, marker, _)| marker.commit));
         count("a late result", step.event == Event::StaleResult);
-        count("a failed fence", step.ids.values().any(|id_state| id_state.has_failed_fence));
-        let refused = MarkOutcome::Answered(ErrorCode::InvalidProducerEpoch);
-        let is_refused = matches!(step.event, Event::Marked { outcome, .. } if outcome == refused);
-        count("a refused marker", is_refused);
+        count(
+            "a failed epoch fence",
+            step.ids.values().any(|id_state| id_state.has_failed_epoch_fence),
+        );
+        let rejected = MarkOutcome::Answered(ErrorCode::InvalidProducerEpoch);
+        let is_rejected =
+            matches!(step.event, Event::MarkerResult { outcome, .. } if outcome == rejected);
+        count("a rejected marker", is_rejected);
     }
     assert!(seen.values().all(|&times| times >= 10), "{seen:?}");
 }
 
-/// TX-1. A record whose write failed may still be in the log, which is then ahead of the
-/// coordinator.
+/// TX-1: replaying the log yields the coordinator's entries. A record whose write failed may still
+/// be in the log, which is then ahead of the coordinator.
 #[test]
 fn the_log_matches_the_entries_in_memory() {
     check_all_runs(|history| {
-        let mut log: BTreeMap<Id, Option<TransactionEntry>> = BTreeMap::new();
-        let mut uncertain: BTreeSet<Id> = BTreeSet::new();
+        let mut log: BTreeMap<TransactionalId, Option<TransactionEntry>> = BTreeMap::new();
+        let mut uncertain: BTreeSet<TransactionalId> = BTreeSet::new();
         for step in &history.steps {
             match &step.event {
                 Event::Appended { records, result, is_written: true } => {
@@ -161,7 +169,7 @@ fn the_log_matches_the_entries_in_memory() {
                     values.next_producer_id = entry.values.next_producer_id;
                     values.client_version = entry.values.client_version;
                 }
-                if id_state.has_failed_fence
+                if id_state.has_failed_epoch_fence
                     || id_state.pending == Some(TransactionState::PrepareAbort)
                 {
                     values.producer_epoch = entry.values.producer_epoch;
@@ -179,7 +187,7 @@ fn the_log_matches_the_entries_in_memory() {
 }
 
 /// Returns each step, and the transactional ids with a write in flight after it.
-fn in_flight(history: &History) -> impl Iterator<Item = (&Step, Vec<Id>)> {
+fn in_flight(history: &History) -> impl Iterator<Item = (&Step, Vec<TransactionalId>)> {
     let mut ids = Vec::new();
     history.steps.iter().map(move |step| {
         match &step.event {
@@ -194,7 +202,7 @@ fn in_flight(history: &History) -> impl Iterator<Item = (&Step, Vec<Id>)> {
     })
 }
 
-/// TX-2.
+/// TX-2: at most one record of a transactional id is being written at a time.
 #[test]
 fn at_most_one_record_per_id_is_in_flight() {
     check_all_runs(|history| {
@@ -204,7 +212,8 @@ fn at_most_one_record_per_id_is_in_flight() {
     });
 }
 
-/// TX-3.
+/// TX-3: a transactional id has a pending state exactly while one of its records is being written,
+/// or its transaction is prepared and not complete.
 #[test]
 fn an_id_is_pending_exactly_while_it_is_written_or_prepared() {
     check_all_runs(|history| {
@@ -217,9 +226,9 @@ fn an_id_is_pending_exactly_while_it_is_written_or_prepared() {
     });
 }
 
-/// TX-4.
+/// TX-4: `InitProducerId` returns a new pair of producer id and epoch, unless it is a retry.
 #[test]
-fn init_returns_a_producer_that_was_never_returned_before() {
+fn init_producer_id_never_returns_the_same_id_and_epoch_twice() {
     check_all_runs(|history| {
         let requests = history.requests();
         let mut returned = BTreeSet::new();
@@ -227,8 +236,10 @@ fn init_returns_a_producer_that_was_never_returned_before() {
             let Some(producer) = producer_of(response) else { continue };
             let is_new = returned.insert(producer);
             match requests[request].1 {
-                ClientRequest::Init(None) => assert!(is_new, "{producer:?} is returned twice"),
-                ClientRequest::Init(Some(expected)) if !is_new => {
+                ClientRequest::InitProducerId(None) => {
+                    assert!(is_new, "{producer:?} is returned twice");
+                }
+                ClientRequest::InitProducerId(Some(expected)) if !is_new => {
                     assert!(
                         follows(producer, expected),
                         "{producer:?} is returned twice, after {expected:?}"
@@ -240,28 +251,31 @@ fn init_returns_a_producer_that_was_never_returned_before() {
     });
 }
 
-/// TX-5.
+/// TX-5: each new pair of producer id and epoch has a higher epoch, or a new producer id.
 #[test]
 fn producer_epochs_never_decrease_and_ids_are_not_reused() {
     check_all_runs(|history| {
         let requests = history.requests();
-        let mut last: BTreeMap<Id, ProducerKey> = BTreeMap::new();
+        let mut last: BTreeMap<TransactionalId, ProducerKey> = BTreeMap::new();
         let mut returned = BTreeSet::new();
         for (request, response) in history.steps.iter().flat_map(|step| &step.sent_responses) {
             let Some(producer) = producer_of(response) else { continue };
             let is_known = !returned.insert(producer.id);
-            let former = last.insert(requests[request].0, producer);
-            if let Some(former) = former.filter(|former| former.id == producer.id) {
+            let previous_producer = last.insert(requests[request].0, producer);
+            if let Some(previous_producer) = previous_producer.filter(|it| it.id == producer.id) {
                 // A repeated request gets the same response.
-                assert!(producer.epoch >= former.epoch, "{producer:?} after {former:?}");
+                assert!(
+                    producer.epoch >= previous_producer.epoch,
+                    "{producer:?} after {previous_producer:?}"
+                );
             } else {
-                assert!(!is_known, "{producer:?} after {former:?}");
+                assert!(!is_known, "{producer:?} after {previous_producer:?}");
             }
         }
     });
 }
 
-/// TX-6.
+/// TX-6: no client gets a producer epoch above 32766.
 #[test]
 fn no_client_gets_the_maximum_producer_epoch() {
     check_all_runs(|history| {
@@ -274,14 +288,14 @@ fn no_client_gets_the_maximum_producer_epoch() {
 
 /// Returns the `PrepareCommit` and `PrepareAbort` records in log order: the transactional id, its
 /// entry, and the steps until the transaction completes.
-fn prepare_records(history: &History) -> Vec<(Id, &TransactionEntry, &[Step])> {
+fn prepare_records(history: &History) -> Vec<(TransactionalId, &TransactionEntry, &[Step])> {
     let is_prepared =
         |record: &Record| record.entry.as_ref().is_some_and(|it| it.values.state.is_prepared());
     let mut found = Vec::new();
-    for (number, step) in history.steps.iter().enumerate() {
+    for (index, step) in history.steps.iter().enumerate() {
         let Event::Appended { records, result: Ok(()), .. } = &step.event else { continue };
         for record in records.iter().filter(|record| is_prepared(record)) {
-            let steps = &history.steps[number..];
+            let steps = &history.steps[index..];
             let is_open = |step: &Step| {
                 let id_state = step.ids.get(record.id);
                 id_state.is_some_and(|id_state| id_state.entry.values.state.is_prepared())
@@ -293,13 +307,13 @@ fn prepare_records(history: &History) -> Vec<(Id, &TransactionEntry, &[Step])> {
     found
 }
 
-/// TX-7.
+/// TX-7: all markers of a transaction have the same outcome.
 #[test]
 fn all_markers_of_a_transaction_agree() {
     check_all_runs(|history| {
         for (id, entry, steps) in prepare_records(history) {
-            let marks = steps.iter().flat_map(|step| &step.marks).filter(|mark| mark.0 == id);
-            for (_, marker, _) in marks {
+            let markers = steps.iter().flat_map(|step| &step.markers).filter(|mark| mark.0 == id);
+            for (_, marker, _) in markers {
                 assert_eq!(marker.producer, entry.values.producer());
                 assert_eq!(marker.commit, entry.values.state == TransactionState::PrepareCommit);
             }
@@ -307,23 +321,23 @@ fn all_markers_of_a_transaction_agree() {
     });
 }
 
-/// TX-8.
+/// TX-8: each partition that was added gets the marker, unless it was deleted.
 #[test]
 fn every_partition_that_was_added_gets_the_marker() {
     check_all_runs(|history| {
         let requests = history.requests();
-        let mut added: BTreeSet<(Id, i32)> = BTreeSet::new();
-        let mut missing: BTreeSet<(Id, i32)> = BTreeSet::new();
+        let mut added: BTreeSet<(TransactionalId, i32)> = BTreeSet::new();
+        let mut missing: BTreeSet<(TransactionalId, i32)> = BTreeSet::new();
         for step in &history.steps {
             for (request, response) in &step.sent_responses {
-                if let (id, ClientRequest::Add(_, partition)) = requests[request]
+                if let (id, ClientRequest::AddPartition(_, partition)) = requests[request]
                     && !is_error(response)
                 {
                     added.insert((id, partition));
                 }
             }
             let logged = match &step.event {
-                Event::Marked { id, partition, outcome } => {
+                Event::MarkerResult { id, partition, outcome } => {
                     let done = [MarkOutcome::Deleted, MarkOutcome::Answered(ErrorCode::None)];
                     if done.contains(outcome) {
                         missing.remove(&(*id, *partition));
@@ -333,8 +347,7 @@ fn every_partition_that_was_added_gets_the_marker() {
                 Event::Appended { records, result: Ok(()), .. } => {
                     records.iter().filter_map(|it| Some((it.id, it.entry.as_ref()?))).collect()
                 }
-                // The new coordinator continues with what is in the log, and sends all markers
-                // again.
+                // The new coordinator resumes from the log, and resends all markers.
                 Event::Failover => {
                     step.ids.iter().map(|(&id, id_state)| (id, &id_state.entry)).collect()
                 }
@@ -344,8 +357,9 @@ fn every_partition_that_was_added_gets_the_marker() {
                 let state = entry.values.state;
                 if state.is_prepared() || state == TransactionState::Ongoing {
                     let mut added = added.iter().filter(|it| it.0 == id);
-                    let is_in = |number| entry.partitions.iter().any(|it| it.partition == number);
-                    assert!(added.all(|it| is_in(it.1)), "{id}: {entry:?}");
+                    let contains_partition =
+                        |partition| entry.partitions.iter().any(|it| it.partition == partition);
+                    assert!(added.all(|it| contains_partition(it.1)), "{id}: {entry:?}");
                 }
                 if state.is_prepared() {
                     missing.extend(entry.partitions.iter().map(|it| (id, it.partition)));
@@ -366,19 +380,19 @@ fn every_partition_that_was_added_gets_the_marker() {
     });
 }
 
-/// TX-9.
+/// TX-9: after a successful `EndTxn` commit, the transaction is not aborted.
 #[test]
 fn an_acknowledged_commit_is_never_aborted() {
     check_all_runs(|history| {
         let requests = history.requests();
-        for (number, step) in history.steps.iter().enumerate() {
+        for (index, step) in history.steps.iter().enumerate() {
             for (request, response) in &step.sent_responses {
-                let (id, ClientRequest::End(_, true)) = requests[request] else { continue };
+                let (id, ClientRequest::EndTxn(_, true)) = requests[request] else { continue };
                 if is_error(response) {
                     continue;
                 }
                 // Until the next transaction begins, or the transactional id is re-initialized.
-                for later in &history.steps[number..] {
+                for later in &history.steps[index..] {
                     match later.ids.get(id).map(|id_state| id_state.entry.values.state) {
                         Some(
                             TransactionState::PrepareCommit | TransactionState::CompleteCommit,
@@ -398,7 +412,8 @@ fn an_acknowledged_commit_is_never_aborted() {
     });
 }
 
-/// TX-10.
+/// TX-10: from transaction version 2 on, the markers of two transactions of a producer id have
+/// different epochs.
 #[test]
 fn markers_of_two_transactions_have_different_epochs() {
     check_all_runs(|history| {
@@ -411,31 +426,31 @@ fn markers_of_two_transactions_have_different_epochs() {
     });
 }
 
-/// TX-11. A client whose transactional id has expired starts over, whatever producer id and epoch
-/// it sends.
+/// TX-11: once a producer is initialized, requests of earlier producers get an error. A client
+/// whose transactional id has expired is treated as new, whatever producer id and epoch it sends.
 #[test]
 fn a_fenced_producer_stays_fenced() {
     check_all_runs(|history| {
         let requests = history.requests();
-        let mut returned: BTreeMap<Id, BTreeSet<ProducerKey>> = BTreeMap::new();
-        let mut fenced: BTreeMap<Id, BTreeSet<ProducerKey>> = BTreeMap::new();
+        let mut returned: BTreeMap<TransactionalId, BTreeSet<ProducerKey>> = BTreeMap::new();
+        let mut fenced: BTreeMap<TransactionalId, BTreeSet<ProducerKey>> = BTreeMap::new();
         let mut fenced_when_sent = BTreeSet::new();
-        for (before, step) in history.changes() {
-            if let Event::ClientRequest { request, id, client_request: requested } = step.event {
+        for (before, step) in history.transitions() {
+            if let Event::ClientRequest { request, id, client_request } = step.event {
                 let is_fenced =
                     |producer| fenced.get(id).is_some_and(|all| all.contains(&producer));
                 let is_new = before.get(id).is_none_or(|it| it.entry.values.producer_epoch == -1);
-                if requested.producer().is_some_and(is_fenced) && !is_new {
+                if client_request.producer().is_some_and(is_fenced) && !is_new {
                     fenced_when_sent.insert(request);
                 }
             }
             for (request, response) in &step.sent_responses {
                 let is_allowed = is_error(response) || !fenced_when_sent.contains(request);
                 assert!(is_allowed, "{:?}: {response:?}", requests[request]);
-                let (id, requested) = requests[request];
+                let (id, client_request) = requests[request];
                 let Some(producer) = producer_of(response) else { continue };
                 let all = returned.entry(id).or_default();
-                if requested == ClientRequest::Init(None) {
+                if client_request == ClientRequest::InitProducerId(None) {
                     fenced.entry(id).or_default().extend(all.iter());
                 }
                 all.insert(producer);
@@ -444,19 +459,19 @@ fn a_fenced_producer_stays_fenced() {
     });
 }
 
-/// TX-12. After a refused request or a failed write, the transactional id's entry is unchanged.
+/// TX-12: after a rejected request or a failed write, the transactional id's entry is unchanged.
 #[test]
-fn a_refused_request_changes_nothing() {
+fn a_rejected_request_changes_nothing() {
     check_all_runs(|history| {
-        for (before, step) in history.changes() {
-            let is_refused = step.sent_responses.iter().any(|(_, response)| is_error(response));
+        for (before, step) in history.transitions() {
+            let is_rejected = step.sent_responses.iter().any(|(_, response)| is_error(response));
             let id = match &step.event {
-                Event::ClientRequest { id, .. } if is_refused => id,
+                Event::ClientRequest { id, .. } if is_rejected => id,
                 Event::Appended { records, result: Err(_), .. } => &records[0].id,
                 _ => continue,
             };
-            // An id has no epoch while its first record is being written.
-            let entry = |ids: &BTreeMap<Id, IdState>| {
+            // A transactional id has no producer epoch while its first record is being written.
+            let entry = |ids: &BTreeMap<TransactionalId, TransactionalIdState>| {
                 let id_state = ids
                     .get(id)
                     .filter(|it| it.entry.values.producer_epoch != -1 || it.pending.is_none());
@@ -467,21 +482,22 @@ fn a_refused_request_changes_nothing() {
     });
 }
 
-/// TX-13.
+/// TX-13: a coordinator ignores the results of another coordinator's writes and markers.
 #[test]
 fn late_results_change_nothing() {
     check_all_runs(|history| {
-        for (before, step) in history.changes().filter(|(_, step)| step.event == Event::StaleResult)
+        for (before, step) in
+            history.transitions().filter(|(_, step)| step.event == Event::StaleResult)
         {
             assert_eq!(*before, step.ids);
             assert!(
-                step.sent_responses.is_empty() && step.writes.is_empty() && step.marks.is_empty()
+                step.sent_responses.is_empty() && step.writes.is_empty() && step.markers.is_empty()
             );
         }
     });
 }
 
-/// TX-14.
+/// TX-14: every request gets exactly one response.
 #[test]
 fn every_request_gets_one_response() {
     check_all_runs(|history| {
@@ -493,7 +509,7 @@ fn every_request_gets_one_response() {
     });
 }
 
-/// TX-15.
+/// TX-15: once failures stop, every prepared transaction completes.
 #[test]
 fn every_prepared_transaction_completes() {
     check_all_runs(|history| {
@@ -504,34 +520,35 @@ fn every_prepared_transaction_completes() {
     });
 }
 
-/// TX-16.
+/// TX-16: state transitions are the same as in Kafka.
 #[test]
 fn state_transitions_are_valid_in_kafka() {
     use TransactionState::{
         CompleteAbort, CompleteCommit, Empty, Ongoing, PrepareAbort, PrepareCommit,
     };
     check_all_runs(|history| {
-        for (_, step) in history.changes() {
+        for (_, step) in history.transitions() {
             for Record { id, entry } in step.writes.iter().flatten() {
-                let now = step.ids[id].entry.values.state;
-                let is_closed = matches!(now, Empty | CompleteCommit | CompleteAbort);
+                let current = step.ids[id].entry.values.state;
+                let has_no_transaction = matches!(current, Empty | CompleteCommit | CompleteAbort);
                 let bumps_epoch = history.version == TransactionVersion::V2;
                 let is_legal = match entry.as_ref().map(|entry| entry.values.state) {
-                    None | Some(Empty) => is_closed,
-                    Some(Ongoing) => is_closed || now == Ongoing,
-                    Some(PrepareCommit) => now == Ongoing,
-                    Some(PrepareAbort) => now == Ongoing || (is_closed && bumps_epoch),
-                    Some(CompleteCommit) => now == PrepareCommit,
-                    Some(CompleteAbort) => now == PrepareAbort,
+                    None | Some(Empty) => has_no_transaction,
+                    Some(Ongoing) => has_no_transaction || current == Ongoing,
+                    Some(PrepareCommit) => current == Ongoing,
+                    Some(PrepareAbort) => current == Ongoing || (has_no_transaction && bumps_epoch),
+                    Some(CompleteCommit) => current == PrepareCommit,
+                    Some(CompleteAbort) => current == PrepareAbort,
                     Some(_) => false,
                 };
-                assert!(is_legal, "{entry:?} after {now}");
+                assert!(is_legal, "{entry:?} after {current}");
             }
         }
     });
 }
 
-/// TX-17.
+/// TX-17: an open transaction is aborted when it times out, and its transactional id does not
+/// expire.
 #[test]
 fn open_transactions_time_out_and_do_not_expire() {
     check_all_runs(|history| {
@@ -544,13 +561,13 @@ fn open_transactions_time_out_and_do_not_expire() {
             if step.event != Event::Timeout || next.event == Event::Timeout {
                 continue;
             }
-            for (id, IdState { entry, pending, .. }) in &step.ids {
+            for (id, TransactionalIdState { entry, pending, .. }) in &step.ids {
                 let values = &entry.values;
                 let limit = values.started.as_millis() + i64::from(values.timeout_ms);
-                let is_late = values.state == TransactionState::Ongoing && limit < step.time;
+                let is_overdue = values.state == TransactionState::Ongoing && limit < step.time;
                 // After an abort whose write failed, the retry is delayed, as in Kafka.
-                let waits = history.has_failed_abort(step, id);
-                assert!(!is_late || pending.is_some() || waits, "{id}: {entry:?}");
+                let is_in_backoff = history.has_failed_abort(step, id);
+                assert!(!is_overdue || pending.is_some() || is_in_backoff, "{id}: {entry:?}");
             }
         }
     });
@@ -558,7 +575,7 @@ fn open_transactions_time_out_and_do_not_expire() {
 
 impl History {
     /// Whether writing an abort for this transactional id failed in the ten seconds before `step`.
-    fn has_failed_abort(&self, step: &Step, id: Id) -> bool {
+    fn has_failed_abort(&self, step: &Step, id: TransactionalId) -> bool {
         let recent =
             self.steps.iter().filter(|it| (step.time - 10_000..=step.time).contains(&it.time));
         recent
@@ -573,20 +590,23 @@ impl History {
     }
 }
 
-/// TX-18. The record of a new producer has that producer's id as the previous producer id, so that
-/// the fenced producer cannot retry.
+/// TX-18: a record's previous producer id is the producer id that the entry had before. A new
+/// producer instance records its own id instead, so that the fenced producer cannot retry.
 #[test]
 fn a_record_has_the_previous_producer_id() {
     check_all_runs(|history| {
         for step in history.steps.iter().filter(|_| history.version >= TransactionVersion::V1) {
             for Record { id, entry } in step.writes.iter().flatten() {
                 if let Some(entry) = entry {
-                    let now = step.ids[id].entry.values.producer_id;
-                    let is_successor = matches!(
+                    let current = step.ids[id].entry.values.producer_id;
+                    let is_new_instance = matches!(
                         step.event,
-                        Event::ClientRequest { client_request: ClientRequest::Init(None), .. }
+                        Event::ClientRequest {
+                            client_request: ClientRequest::InitProducerId(None),
+                            ..
+                        }
                     );
-                    let previous = if is_successor { entry.values.producer_id } else { now };
+                    let previous = if is_new_instance { entry.values.producer_id } else { current };
                     assert_eq!(entry.values.previous_producer_id, previous);
                 }
             }
@@ -594,7 +614,7 @@ fn a_record_has_the_previous_producer_id() {
     });
 }
 
-/// TX-20.
+/// TX-20: equal inputs give equal outputs, whatever the hash seed.
 #[test]
 fn equal_inputs_give_equal_outputs() {
     for history in HISTORIES.iter().take(20) {
@@ -610,19 +630,19 @@ fn entries() -> impl Strategy<Value = TransactionEntry> {
         partition.prop_map(move |(name, partition)| TopicPartition::new(names[name], partition)),
         0..300,
     );
-    let numbers = (any::<i64>(), any::<i64>(), any::<i64>(), any::<i16>(), any::<i32>());
+    let producer_fields = (any::<i64>(), any::<i64>(), any::<i64>(), any::<i16>(), any::<i32>());
     let rest = (0_i8..8, any::<i64>(), any::<i64>(), 0_u8..3);
-    (numbers, rest, partitions).prop_map(
-        |(numbers, (state, started, updated, level), partitions)| {
+    (producer_fields, rest, partitions).prop_map(
+        |(producer_fields, (state, started, updated, level), partitions)| {
             let state = TransactionState::from_number(state).unwrap();
             let is_empty = state == TransactionState::Empty;
             let values = TransactionValues {
-                producer_id: numbers.0,
-                previous_producer_id: numbers.1,
-                next_producer_id: numbers.2,
-                producer_epoch: numbers.3,
+                producer_id: producer_fields.0,
+                previous_producer_id: producer_fields.1,
+                next_producer_id: producer_fields.2,
+                producer_epoch: producer_fields.3,
                 last_producer_epoch: -1,
-                timeout_ms: numbers.4,
+                timeout_ms: producer_fields.4,
                 state,
                 started: Timestamp::from_millis(started),
                 updated: Timestamp::from_millis(updated),
@@ -637,7 +657,8 @@ fn entries() -> impl Strategy<Value = TransactionEntry> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
 
-    /// TX-19. Version 0 of the record lacks three fields.
+    /// TX-19: records round-trip through encoding and decoding. Version 0 of the record lacks three
+    /// fields.
     #[test]
     fn records_round_trip(entry in entries(), split in any::<u64>()) {
         for version in [TransactionVersion::V0, TransactionVersion::V1] {

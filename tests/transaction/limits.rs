@@ -1,36 +1,45 @@
 //! Limits on the state that clients create, and bounds on work and memory.
 
-use crate::host::{DONE, Host, Response, TOPIC};
+use crate::host::{Host, MARKER_WRITTEN, Response, TOPIC};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::transaction::{
     MarkOutcome, TransactionConfig, TransactionConfigError, TransactionCoordinator,
     TransactionState,
 };
 
-const REFUSED: Response = Some(Err(ErrorCode::PolicyViolation));
+const POLICY_VIOLATION: Response = Some(Err(ErrorCode::PolicyViolation));
 const WEEK_MS: i64 = 604_800_000;
 
 #[test]
-fn limits_refuse_new_ids_but_not_known_or_loaded_ones() {
+fn limits_reject_new_ids_but_not_known_or_loaded_ids() {
     let config = TransactionConfig::default;
     for config in [config().with_ids_max(20), config().with_bytes_max(4_000)] {
         let mut host = Host::new(config);
-        let ids = (0..100).take_while(|id| host.init(&id.to_string(), None) != REFUSED).count();
+        let ids = (0..100)
+            .take_while(|id| host.init_producer_id(&id.to_string(), None) != POLICY_VIOLATION)
+            .count();
         assert!((10..=20).contains(&ids), "{ids}");
-        let producer = host.start("0");
-        assert_eq!(host.add("0", producer, &[0, 1, 2]), Some(Ok(None)));
+        let producer = host.init_new_producer("0");
+        assert_eq!(host.add_partitions("0", producer, &[0, 1, 2]), Some(Ok(None)));
 
         host.config = host.config.clone().with_ids_max(1).with_bytes_max(1);
         let before = host.coordinator.stats();
         host.reload();
         assert_eq!((host.coordinator.stats().ids, host.coordinator.stats().ongoing), (ids, 1));
         assert_eq!(host.coordinator.stats().bytes, before.bytes);
-        assert_eq!(host.add("0", producer, &[3]), Some(Ok(None)), "known ids have a reserve");
-        assert_eq!(host.add("0", producer, &(4..100).collect::<Vec<_>>()), REFUSED);
-        assert_eq!(host.add("0", producer, &[2]), Some(Ok(None)));
+        assert_eq!(
+            host.add_partitions("0", producer, &[3]),
+            Some(Ok(None)),
+            "known ids have a reserve"
+        );
+        assert_eq!(
+            host.add_partitions("0", producer, &(4..100).collect::<Vec<_>>()),
+            POLICY_VIOLATION
+        );
+        assert_eq!(host.add_partitions("0", producer, &[2]), Some(Ok(None)));
         assert!(matches!(host.commit("0", producer), Some(Ok(_))));
         assert_eq!(host.coordinator.stats().completing, 1);
-        host.report_markers(DONE);
+        host.report_markers(MARKER_WRITTEN);
         host.advance(WEEK_MS);
         let stats = host.coordinator.stats();
         assert_eq!((stats.ids, stats.ongoing, stats.completing, stats.bytes), (0, 0, 0, 0));
@@ -38,34 +47,37 @@ fn limits_refuse_new_ids_but_not_known_or_loaded_ones() {
 }
 
 #[test]
-fn a_stalled_log_refuses_new_work_but_not_the_end_of_a_transaction() {
+fn a_stalled_log_rejects_new_writes_but_not_end_txn() {
     let mut host = Host::new(TransactionConfig::default().with_pending_writes_max(2));
-    let (open, idle) = (host.start("open"), host.start("idle"));
-    host.add("open", open, &[0]);
-    host.is_stalled = true;
-    assert_eq!((host.init("a", None), host.init("b", None)), (None, None));
-    let (busy, before) = (Some(Err(ErrorCode::CoordinatorNotAvailable)), host.coordinator.stats());
-    assert_eq!(host.init("c", None), busy);
-    assert_eq!(host.init("idle", None), busy);
-    assert_eq!(host.add("idle", idle, &[0]), busy);
+    let (open, idle) = (host.init_new_producer("open"), host.init_new_producer("idle"));
+    host.add_partitions("open", open, &[0]);
+    host.is_replication_stalled = true;
+    assert_eq!((host.init_producer_id("a", None), host.init_producer_id("b", None)), (None, None));
+    let (not_available, before) =
+        (Some(Err(ErrorCode::CoordinatorNotAvailable)), host.coordinator.stats());
+    assert_eq!(host.init_producer_id("c", None), not_available);
+    assert_eq!(host.init_producer_id("idle", None), not_available);
+    assert_eq!(host.add_partitions("idle", idle, &[0]), not_available);
     assert_eq!((host.coordinator.stats(), before.pending_writes), (before, 2));
     assert_eq!(host.commit("open", open), None);
     host.replicate();
     assert_eq!(host.state("open"), TransactionState::PrepareCommit);
-    assert_eq!(host.add("idle", idle, &[0]), Some(Ok(None)));
+    assert_eq!(host.add_partitions("idle", idle, &[0]), Some(Ok(None)));
 }
 
 #[test]
 fn added_partitions_are_limited_so_that_the_prepare_record_fits_a_batch() {
     /// The size of the batch header, plus the maximum overhead of one record.
-    const FRAMING: usize = 61 + 15;
+    const BATCH_OVERHEAD: usize = 61 + 15;
     let mut host = Host::new(TransactionConfig::default().with_batch_max_bytes(1_000));
-    let producer = host.start("a");
-    let added = (0..1_000).take_while(|&it| host.add("a", producer, &[it]) != REFUSED).count();
+    let producer = host.init_new_producer("a");
+    let added = (0..1_000)
+        .take_while(|&it| host.add_partitions("a", producer, &[it]) != POLICY_VIOLATION)
+        .count();
     assert!((200..250).contains(&added), "{added}");
     assert!(matches!(host.commit("a", producer), Some(Ok(_))));
     for (key, value) in &host.log {
-        assert!(FRAMING + key.len() + value.as_ref().unwrap().len() <= 1_000);
+        assert!(BATCH_OVERHEAD + key.len() + value.as_ref().unwrap().len() <= 1_000);
     }
 }
 
@@ -74,8 +86,8 @@ fn the_memory_estimate_is_close_to_the_heap_usage() {
     let mut host = Host::default();
     let partitions: Vec<i32> = (0..20).collect();
     for id in (0..2_000).map(|id| format!("payments-{id}")) {
-        let producer = host.start(&id);
-        host.add(&id, producer, &partitions);
+        let producer = host.init_new_producer(&id);
+        host.add_partitions(&id, producer, &partitions);
     }
     let heap = allocation_counter::measure(|| host.reload_without_freeing()).bytes_current as usize;
     let bytes = host.coordinator.stats().bytes;
@@ -96,8 +108,8 @@ impl Host {
 fn markers_reported_one_by_one_take_linear_work() {
     for (count, stride) in [(2_000, 1), (20_000, 1), (20_000, 7_919)] {
         let mut host = Host::default();
-        let producer = host.start("a");
-        host.add("a", producer, &(0..count).collect::<Vec<_>>());
+        let producer = host.init_new_producer("a");
+        host.add_partitions("a", producer, &(0..count).collect::<Vec<_>>());
         host.commit("a", producer);
         let mark = host.markers[0].0;
         let listed = |host: &Host| host.coordinator.describe("a").unwrap().partitions.len();
@@ -107,7 +119,7 @@ fn markers_reported_one_by_one_take_linear_work() {
             let (before, missing) = (listed(&host), (count - done) as usize);
             assert!(missing <= before && (before - missing) * 32 < before);
             // A repeated result counts once.
-            let result = (TOPIC, done * stride % count, DONE);
+            let result = (TOPIC, done * stride % count, MARKER_WRITTEN);
             host.call(|coordinator, env| coordinator.marked(mark, [result, result], env));
             moved += if listed(&host) == before { 0 } else { before };
         }
@@ -119,8 +131,8 @@ fn markers_reported_one_by_one_take_linear_work() {
 #[test]
 fn a_marker_that_keeps_failing_is_retried_with_a_backoff() {
     let mut host = Host::default();
-    let producer = host.start("a");
-    host.add("a", producer, &[0]);
+    let producer = host.init_new_producer("a");
+    host.add_partitions("a", producer, &[0]);
     host.commit("a", producer);
     for _ in 0..=16 {
         assert_eq!(host.markers.len(), 1);
@@ -134,7 +146,7 @@ fn a_marker_that_keeps_failing_is_retried_with_a_backoff() {
         host.report_markers(MarkOutcome::Answered(ErrorCode::NotLeaderOrFollower));
     }
     host.advance(1_000);
-    host.report_markers(DONE);
+    host.report_markers(MARKER_WRITTEN);
     assert_eq!(host.state("a"), TransactionState::CompleteCommit);
 }
 
@@ -142,15 +154,15 @@ fn a_marker_that_keeps_failing_is_retried_with_a_backoff() {
 fn one_call_expires_a_bounded_number_of_ids() {
     let mut host = Host::default();
     for id in 0..10_000 {
-        host.start(&id.to_string());
+        host.init_new_producer(&id.to_string());
     }
     host.advance_clock(WEEK_MS);
-    let mut left = Vec::new();
-    while host.is_due() {
+    let mut remaining_ids = Vec::new();
+    while host.has_expired_deadline() {
         host.call(TransactionCoordinator::handle_timeout);
-        left.push(host.coordinator.stats().ids);
+        remaining_ids.push(host.coordinator.stats().ids);
     }
-    assert_eq!(left, [10_000 - 4_096, 10_000 - 8_192, 0]);
+    assert_eq!(remaining_ids, [10_000 - 4_096, 10_000 - 8_192, 0]);
 }
 
 #[test]
@@ -174,15 +186,15 @@ fn configs_that_are_not_positive_are_invalid() {
 #[test]
 fn aborts_fenced_producers_limits_and_skipped_records_are_logged() {
     let mut host = Host::new(TransactionConfig::default().with_ids_max(1));
-    let producer = host.start("a");
-    host.add("a", producer, &[0]);
+    let producer = host.init_new_producer("a");
+    host.add_partitions("a", producer, &[0]);
     let mut events = crate::events::events(|| {
         host.advance(60_001);
         host.report_markers(MarkOutcome::Answered(ErrorCode::CorruptMessage));
         host.advance(50);
-        host.report_markers(DONE);
-        host.add("a", producer, &[0]);
-        host.init("b", None);
+        host.report_markers(MARKER_WRITTEN);
+        host.add_partitions("a", producer, &[0]);
+        host.init_producer_id("b", None);
         TransactionCoordinator::new(TransactionConfig::default(), 2).replay(&[], None).unwrap_err();
     });
     events.retain(|event| !event.starts_with("DEBUG"));
@@ -202,10 +214,10 @@ fn aborts_fenced_producers_limits_and_skipped_records_are_logged() {
 #[test]
 fn a_marker_whose_failure_is_reported_twice_is_retried_once() {
     let mut host = Host::default();
-    let producer = host.start("a");
-    host.add("a", producer, &[0]);
+    let producer = host.init_new_producer("a");
+    host.add_partitions("a", producer, &[0]);
     host.commit("a", producer);
-    // Both the immediate retries and those after a backoff.
+    // Covers both the immediate retries and the retries after a backoff.
     for _ in 0..30 {
         let markers = std::mem::take(&mut host.markers);
         assert_eq!(markers.len(), 1);
@@ -221,8 +233,11 @@ fn a_marker_whose_failure_is_reported_twice_is_retried_once() {
 fn an_id_that_does_not_fit_into_a_record_key_is_rejected() {
     let mut host = Host::default();
     let longest = "a".repeat(32_767);
-    let producer = host.start(&longest);
-    assert_eq!(host.init(&format!("{longest}x"), None), Some(Err(ErrorCode::InvalidRequest)));
+    let producer = host.init_new_producer(&longest);
+    assert_eq!(
+        host.init_producer_id(&format!("{longest}x"), None),
+        Some(Err(ErrorCode::InvalidRequest))
+    );
     host.reload();
-    assert_eq!(host.add(&longest, producer, &[0]), Some(Ok(None)));
+    assert_eq!(host.add_partitions(&longest, producer, &[0]), Some(Ok(None)));
 }

@@ -38,8 +38,8 @@ mod replication;
 #[path = "../support/seed.rs"]
 mod seed;
 #[cfg(feature = "serde")]
-mod serde_format;
+#[path = "../support/serde_check.rs"]
+mod serde_check;
 #[cfg(feature = "serde")]
-#[path = "../support/stored.rs"]
-mod stored;
-mod world;
+mod serde_format;
+mod simulation;

@@ -25,7 +25,7 @@ enum Entry {
 pub(crate) struct Partition {
     states: ProducerStates,
     log: Vec<Entry>,
-    /// Without a leader nothing can be written.
+    /// While the partition has no leader, all writes fail.
     pub(crate) has_leader: bool,
     /// An injected bug: late markers of completed transactions are accepted too.
     pub(crate) accepts_any_marker: bool,
@@ -41,8 +41,8 @@ impl Partition {
         }
     }
 
-    /// Starts a verification and returns its guard, or `None` if the transaction is already open on
-    /// this partition.
+    /// Starts a transaction verification (KIP-890) and returns its verification guard, or `None` if
+    /// the transaction is already open on this partition.
     pub(crate) fn start_verification(
         &mut self,
         producer: ProducerKey,

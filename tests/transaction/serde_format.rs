@@ -1,6 +1,6 @@
 //! The `serde` format of `TransactionEntry`, for brokers that store entries in a database.
 
-use crate::stored::assert_serde_format;
+use crate::serde_check::assert_serde_format;
 use kafka_coordination::transaction::{TransactionEntry, TransactionState};
 use kafka_coordination::{Timestamp, TopicPartition, TransactionVersion};
 

@@ -1,7 +1,7 @@
 //! Conversion of `Fetch` requests to the inputs of the fetch session cache, and a fetcher's
 //! `RequestBuilder`.
 
-use crate::filled;
+use crate::sample_requests;
 use kafka_coordination::TopicId;
 use kafka_coordination::fetch::{
     FetchMetadata, FetchParams, FetcherKind, PartitionRequest, Profile,
@@ -12,12 +12,12 @@ use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic, Replic
 use kafka_protocol::messages::{ApiKey, FetchRequest, RequestKind};
 use kafka_protocol::protocol::Encodable;
 
-const ID: TopicId = TopicId::from_u128(0x0011_2233_4455_6677_8899_aabb_ccdd_eeff);
+const TOPIC_ID: TopicId = TopicId::from_u128(0x0011_2233_4455_6677_8899_aabb_ccdd_eeff);
 
 /// A follower's request with every field in use, encoded and decoded.
-fn over_the_wire(version: i16) -> FetchRequest {
-    let (header, body) = filled::request(ApiKey::Fetch, version);
-    match decode_request(filled::encode(&header, &body)) {
+fn encode_and_decode(version: i16) -> FetchRequest {
+    let (header, body) = sample_requests::request(ApiKey::Fetch, version);
+    match decode_request(sample_requests::encode(&header, &body)) {
         Ok((_, RequestKind::Fetch(request))) => request,
         other => panic!("{other:?}"),
     }
@@ -27,7 +27,7 @@ fn over_the_wire(version: i16) -> FetchRequest {
 fn a_decoded_request_has_only_the_fields_of_its_version() {
     let sender = FetchSender { profile: 0xfeed, principal: 99 };
     for version in 4..=18 {
-        let message = over_the_wire(version);
+        let message = encode_and_decode(version);
         with_request(&message, version, sender, |request| {
             assert_eq!(request.version, version);
             assert_eq!(
@@ -57,7 +57,7 @@ fn a_decoded_request_has_only_the_fields_of_its_version() {
                 .collect();
             let partition = |partition| PartitionRequest { partition, params };
             let key = |name| {
-                if version >= 13 { (ID, "") } else { (TopicId::ZERO, name) }
+                if version >= 13 { (TOPIC_ID, "") } else { (TopicId::ZERO, name) }
             };
             let expected =
                 [(key("foo"), vec![partition(0), partition(1)]), (key("bar"), vec![partition(2)])];
@@ -83,12 +83,12 @@ fn the_replica_id_is_read_from_the_field_of_its_version() {
     let new = FetchRequest::default()
         .with_replica_state(ReplicaState::default().with_replica_id(3.into()));
     for version in 4..=18 {
-        let (has, lacks) = if version >= 15 { (&new, &old) } else { (&old, &new) };
-        assert_eq!(replica_id(has, version), 3);
-        assert_eq!(replica_id(lacks, version), -1);
+        let (with_field, without_field) = if version >= 15 { (&new, &old) } else { (&old, &new) };
+        assert_eq!(replica_id(with_field, version), 3);
+        assert_eq!(replica_id(without_field, version), -1);
         let kind = |message| with_request(message, version, FetchSender::default(), |r| r.fetcher);
-        assert_eq!(kind(has), FetcherKind::Follower);
-        assert_eq!(kind(lacks), FetcherKind::Consumer);
+        assert_eq!(kind(with_field), FetcherKind::Follower);
+        assert_eq!(kind(without_field), FetcherKind::Consumer);
     }
     // Replica id -2 is the debugging consumer of Kafka's tools, and 0 is a valid broker id.
     let kind = |id: i32| {
@@ -152,16 +152,16 @@ fn a_request_has_topic_ids_from_version_13_and_names_before() {
     for version in 4..=18 {
         let message = FetchRequest::default();
         let mut builder = RequestBuilder::new(version, FetchMetadata::INITIAL, message);
-        builder.fetch(ID, "foo", [partition_request(3), partition_request(1)]);
-        builder.fetch(ID, "bar", [partition_request(0)]);
-        builder.forget(ID, "old", [7, 2]);
+        builder.fetch(TOPIC_ID, "foo", [partition_request(3), partition_request(1)]);
+        builder.fetch(TOPIC_ID, "bar", [partition_request(0)]);
+        builder.forget(TOPIC_ID, "old", [7, 2]);
         let message = builder.finish();
         message
             .encode(&mut bytes::BytesMut::new(), version)
             .unwrap_or_else(|error| panic!("v{version}: {error:#}"));
 
         let key = |name| {
-            if version >= 13 { (ID.as_u128(), "") } else { (0, name) }
+            if version >= 13 { (TOPIC_ID.as_u128(), "") } else { (0, name) }
         };
         let topics: Vec<_> = message
             .topics
@@ -194,7 +194,7 @@ fn the_broker_decodes_what_the_fetcher_requests() {
         let metadata = FetchMetadata::new_incremental(55);
         let message = FetchRequest::default();
         let mut builder = RequestBuilder::new(version, metadata, message).replica(2, 6);
-        builder.fetch(ID, "foo", [partition_request(4)]);
+        builder.fetch(TOPIC_ID, "foo", [partition_request(4)]);
         let message = builder.finish();
         assert_eq!(replica_id(&message, version), 2);
         with_request(&message, version, FetchSender::default(), |request| {

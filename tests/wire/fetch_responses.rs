@@ -1,6 +1,6 @@
 //! Conversion of fetch results to `Fetch` responses.
 
-use crate::filled;
+use crate::sample_requests;
 use bytes::{Bytes, BytesMut};
 use kafka_coordination::broker::{self, IsolationLevel, PartitionLog};
 use kafka_coordination::fetch::{FetchCache, PartitionRead};
@@ -19,7 +19,7 @@ const FOO: TopicId = TopicId::from_u128(1);
 const FOO_RECREATED: TopicId = TopicId::from_u128(2);
 
 /// A partition's data as a broker returns it at `read_uncommitted`.
-pub(crate) fn error_free(partition: i32, high_watermark: i64) -> PartitionData {
+pub(crate) fn partition_without_error(partition: i32, high_watermark: i64) -> PartitionData {
     PartitionData::default()
         .with_partition_index(partition)
         .with_high_watermark(high_watermark)
@@ -29,8 +29,8 @@ pub(crate) fn error_free(partition: i32, high_watermark: i64) -> PartitionData {
 }
 
 /// A partition with every response field set.
-pub(crate) fn full(partition: i32, records: &Bytes) -> PartitionData {
-    error_free(partition, 20)
+pub(crate) fn partition_with_all_fields(partition: i32, records: &Bytes) -> PartitionData {
+    partition_without_error(partition, 20)
         .with_records(Some(records.clone()))
         .with_preferred_read_replica(3.into())
         .with_diverging_epoch(EpochEndOffset::default().with_epoch(1).with_end_offset(2))
@@ -46,7 +46,7 @@ fn encode(response: &FetchResponse, version: i16) -> Bytes {
     bytes.freeze()
 }
 
-fn layout(response: &FetchResponse) -> Vec<(u128, &str, Vec<i32>)> {
+fn topics_and_partitions(response: &FetchResponse) -> Vec<(u128, &str, Vec<i32>)> {
     response
         .responses
         .iter()
@@ -68,7 +68,7 @@ fn adjacent_partitions_share_a_topic_entry_and_keep_their_order() {
             (TopicId::from_u128(3), "bar", 0),
             (FOO, "foo", 2),
         ] {
-            response.push(id, name, error_free(partition, 1));
+            response.push(id, name, partition_without_error(partition, 1));
         }
         let response = response.finish();
         encode(&response, version);
@@ -77,16 +77,16 @@ fn adjacent_partitions_share_a_topic_entry_and_keep_their_order() {
         } else {
             vec![(0, "foo", vec![5, 1, 0]), (0, "bar", vec![0]), (0, "foo", vec![2])]
         };
-        assert_eq!(layout(&response), expected, "v{version}");
+        assert_eq!(topics_and_partitions(&response), expected, "v{version}");
     }
 }
 
 #[test]
 fn partitions_with_the_zero_topic_id_share_a_topic_entry() {
     let mut response = ResponseBuilder::new(13, ErrorCode::None, 0, 0);
-    response.push(TopicId::ZERO, "", error_free(0, -1));
-    response.push(TopicId::ZERO, "", error_free(1, -1));
-    assert_eq!(layout(&response.finish()), [(0, "", vec![0, 1])]);
+    response.push(TopicId::ZERO, "", partition_without_error(0, -1));
+    response.push(TopicId::ZERO, "", partition_without_error(1, -1));
+    assert_eq!(topics_and_partitions(&response.finish()), [(0, "", vec![0, 1])]);
 }
 
 #[test]
@@ -95,7 +95,7 @@ fn fields_that_a_version_lacks_are_omitted() {
     for version in 4..=18 {
         let mut response =
             ResponseBuilder::new(version, ErrorCode::InvalidFetchSessionEpoch, 77, 5);
-        response.push(FOO, "foo", full(0, &records));
+        response.push(FOO, "foo", partition_with_all_fields(0, &records));
         response.endpoint(4, "host", 9092, Some("rack"));
         let response = response.finish();
         let mut bytes = encode(&response, version);
@@ -119,8 +119,8 @@ fn fields_that_a_version_lacks_are_omitted() {
 fn records_are_moved_and_null_is_sent_as_empty() {
     let records = Bytes::from(vec![1; 1_000]);
     let mut response = ResponseBuilder::new(18, ErrorCode::None, 0, 0);
-    response.push(FOO, "foo", error_free(0, 1).with_records(None));
-    response.push(FOO, "foo", error_free(1, 1).with_records(Some(records.clone())));
+    response.push(FOO, "foo", partition_without_error(0, 1).with_records(None));
+    response.push(FOO, "foo", partition_without_error(1, 1).with_records(Some(records.clone())));
     let response = response.finish();
     let [empty, moved] = response.responses[0].partitions.as_slice() else {
         panic!("{response:?}");
@@ -130,7 +130,7 @@ fn records_are_moved_and_null_is_sent_as_empty() {
 }
 
 /// Computes the size of a response arithmetically, independent of any encoder.
-fn size(response: &FetchResponse, v: i16) -> usize {
+fn expected_size(response: &FetchResponse, v: i16) -> usize {
     let flexible = v >= 12;
     let varint_len = |value: usize| 1 + [7, 14, 21, 28].iter().filter(|s| value >> **s > 0).count();
     let count = |n: usize| if flexible { varint_len(n + 1) } else { 4 };
@@ -193,8 +193,8 @@ fn a_response_encodes_to_the_computed_size() {
                 for topic in 0..topics {
                     let name = "x".repeat(100 + topic);
                     let id = TopicId::from_u128(1 + topic as u128);
-                    response.push(id, &name, error_free(0, 3));
-                    response.push(id, &name, full(1, &records));
+                    response.push(id, &name, partition_without_error(0, 3));
+                    response.push(id, &name, partition_with_all_fields(1, &records));
                 }
                 for rack in [None, Some("rack")].iter().take(topics) {
                     response.endpoint(1, "a.host.of.some.length", 9092, *rack);
@@ -202,7 +202,7 @@ fn a_response_encodes_to_the_computed_size() {
                 let response = response.finish();
                 assert_eq!(
                     encode(&response, version).len(),
-                    size(&response, version),
+                    expected_size(&response, version),
                     "v{version}, {topics} topics, {length} bytes"
                 );
             }
@@ -213,21 +213,22 @@ fn a_response_encodes_to_the_computed_size() {
 #[test]
 fn a_top_level_error_is_repeated_for_each_partition_before_version_13() {
     for version in 4..=18 {
-        let request: FetchRequest = filled::fetch(version);
+        let request: FetchRequest = sample_requests::fetch(version);
         let code = ErrorCode::FetchSessionTopicIdError;
         let response = error_response(&request, version, code, 8);
         encode(&response, version);
         assert_eq!(response.throttle_time_ms, 8);
-        let session = if version >= 7 { (106, 123) } else { (0, 0) };
+        let session =
+            if version >= 7 { (ErrorCode::FetchSessionTopicIdError.code(), 123) } else { (0, 0) };
         assert_eq!((response.error_code, response.session_id), session);
         if version >= 13 {
             assert_eq!(response.responses, []);
             continue;
         }
-        assert_eq!(layout(&response), [(0, "foo", vec![0, 1]), (0, "bar", vec![2])]);
+        assert_eq!(topics_and_partitions(&response), [(0, "foo", vec![0, 1]), (0, "bar", vec![2])]);
         for topic in &response.responses {
             for partition in &topic.partitions {
-                assert_eq!(partition.error_code, 106);
+                assert_eq!(partition.error_code, ErrorCode::FetchSessionTopicIdError.code());
                 assert_eq!(partition.high_watermark, -1);
                 assert_eq!(partition.records, Some(Bytes::new()));
             }
@@ -238,7 +239,7 @@ fn a_top_level_error_is_repeated_for_each_partition_before_version_13() {
 #[test]
 fn a_partition_log_read_is_converted_for_the_session_and_the_response() {
     let (mut cache, no_names) = (FetchCache::default(), |_| None::<TopicName>);
-    let context = with_request(&filled::fetch(6), 6, FetchSender::default(), |request| {
+    let context = with_request(&sample_requests::fetch(6), 6, FetchSender::default(), |request| {
         cache.begin(request, &no_names, Monotonic::from_millis(0))
     });
     let partition = cache.visit(&context).nth(1).unwrap();
@@ -249,7 +250,10 @@ fn a_partition_log_read_is_converted_for_the_session_and_the_response() {
 
     let (read, data) = partition_result(&partition, fetch(3, IsolationLevel::ReadUncommitted));
     assert_eq!(read, PartitionRead::new(partition.slot, 3, 3).with_records(7));
-    assert_eq!(data, error_free(1, 3).with_log_start_offset(3).with_records(Some(records.clone())));
+    assert_eq!(
+        data,
+        partition_without_error(1, 3).with_log_start_offset(3).with_records(Some(records.clone()))
+    );
 
     let mut fetched = fetch(3, IsolationLevel::ReadCommitted).unwrap();
     fetched.aborted_transactions = Some(vec![broker::AbortedTransaction {
@@ -265,5 +269,8 @@ fn a_partition_log_read_is_converted_for_the_session_and_the_response() {
 
     let (read, data) = partition_result(&partition, fetch(2, IsolationLevel::ReadCommitted));
     assert_eq!(read, PartitionRead::failed(partition.slot, ErrorCode::OffsetOutOfRange));
-    assert_eq!((data.partition_index, data.error_code, data.high_watermark), (1, 1, -1));
+    assert_eq!(
+        (data.partition_index, data.error_code, data.high_watermark),
+        (1, ErrorCode::OffsetOutOfRange.code(), -1)
+    );
 }

@@ -1,6 +1,6 @@
 //! Fetch sessions end to end, with each request and response encoded and decoded.
 
-use crate::fetch_responses::error_free;
+use crate::fetch_responses::partition_without_error;
 use bytes::{Bytes, BytesMut};
 use kafka_coordination::fetch::{
     CacheConfig, ContextKind, FetchCache, FetchMetadata, FetchParams, FetcherSession,
@@ -42,7 +42,7 @@ fn partition_request(partition: i32) -> PartitionRequest {
     }
 }
 
-fn over_the_wire(request: &FetchRequest, version: i16) -> FetchRequest {
+fn encode_and_decode(request: &FetchRequest, version: i16) -> FetchRequest {
     let header = RequestHeader::default()
         .with_request_api_key(ApiKey::Fetch as i16)
         .with_request_api_version(version);
@@ -74,7 +74,7 @@ impl Broker {
 
     /// Serves a request, and checks that the response has the size that the cache computes.
     fn serve(&mut self, request: &FetchRequest, version: i16) -> (ContextKind, FetchResponse) {
-        let message = over_the_wire(request, version);
+        let message = encode_and_decode(request, version);
         let now = Monotonic::from_millis(0);
         let context = with_request(&message, version, FetchSender::default(), |request| {
             self.cache.begin(request, &name, now)
@@ -95,7 +95,7 @@ impl Broker {
             data.push((
                 partition.topic_id,
                 partition.topic.cloned(),
-                error_free(partition.partition, 10)
+                partition_without_error(partition.partition, 10)
                     .with_records(Some(self.records.clone()))
                     .with_aborted_transactions(Some(vec![AbortedTransaction::default(); 2]))
                     .with_current_leader(leader),
@@ -163,24 +163,24 @@ fn session_responses_have_the_size_that_the_cache_computes() {
         let request = RequestBuilder::new(version, metadata, message);
         let (kind, response) = broker.serve(&request.finish(), version);
         assert_eq!(kind, ContextKind::Error);
-        assert_eq!(response.error_code, 71);
+        assert_eq!(response.error_code, ErrorCode::InvalidFetchSessionEpoch.code());
         assert_eq!(response.responses, []);
     }
 }
 
 #[test]
 fn a_fetcher_and_a_broker_keep_a_session_over_the_wire() {
-    for latest in 4..=18 {
+    for max_version in 4..=18 {
         let mut broker = Broker::new();
         let mut fetcher = FetcherSession::new(1);
-        let mut round = |partition_requests: &[(TopicId, &str, i32)]| {
+        let mut fetch_once = |partition_requests: &[(TopicId, &str, i32)]| {
             let mut list = fetcher.wish();
             for (id, name, partition) in partition_requests {
                 list.add(*id, name, &partition_request(*partition));
             }
             let plan = list.build();
-            let version = plan.version(latest);
-            assert_eq!(version, latest);
+            let version = plan.version(max_version);
+            assert_eq!(version, max_version);
             let request = RequestBuilder::of(version, &plan, FetchRequest::default()).finish();
             let topics = (request.topics.len(), request.forgotten_topics_data.len());
             let (_, response) = broker.serve(&request, version);
@@ -189,19 +189,25 @@ fn a_fetcher_and_a_broker_keep_a_session_over_the_wire() {
             (topics, verdict, partitions(&response))
         };
         let all = [(FOO, "foo", 0), (FOO, "foo", 1), (BAR, "bar", 0)];
-        let responded = vec![vec![0, 1], vec![0]];
-        if latest < 7 {
+        let response_partitions = vec![vec![0, 1], vec![0]];
+        if max_version < 7 {
             for _ in 0..2 {
-                assert_eq!(round(&all), ((2, 0), ResponseVerdict::Sessionless, responded.clone()));
+                assert_eq!(
+                    fetch_once(&all),
+                    ((2, 0), ResponseVerdict::Sessionless, response_partitions.clone())
+                );
             }
             continue;
         }
-        assert_eq!(round(&all), ((2, 0), ResponseVerdict::Opened, responded.clone()));
-        assert_eq!(round(&all), ((0, 0), ResponseVerdict::Continued, responded));
+        assert_eq!(
+            fetch_once(&all),
+            ((2, 0), ResponseVerdict::Opened, response_partitions.clone())
+        );
+        assert_eq!(fetch_once(&all), ((0, 0), ResponseVerdict::Continued, response_partitions));
         let fewer = [all[0]];
-        assert_eq!(round(&fewer), ((0, 2), ResponseVerdict::Continued, vec![vec![0]]));
+        assert_eq!(fetch_once(&fewer), ((0, 2), ResponseVerdict::Continued, vec![vec![0]]));
         let unknown = (TopicId::from_u128(99), "gone", 0);
-        let (topics, verdict, _) = round(&[all[0], unknown]);
+        let (topics, verdict, _) = fetch_once(&[all[0], unknown]);
         assert_eq!((topics, verdict), ((1, 0), ResponseVerdict::Continued));
     }
 }

@@ -1,7 +1,7 @@
 //! Bodies of fetch requests and responses, byte for byte. Topic `foo` has the id
 //! 00112233-4455-6677-8899-aabbccddeeff.
 
-use crate::fetch_responses::error_free;
+use crate::fetch_responses::partition_without_error;
 use bytes::{Bytes, BytesMut};
 use core::ops::RangeInclusive;
 use kafka_coordination::fetch::{FetchMetadata, FetchParams, PartitionRequest};
@@ -14,7 +14,7 @@ use kafka_protocol::protocol::Encodable;
 
 const FOO: TopicId = TopicId::from_u128(0x0011_2233_4455_6677_8899_aabb_ccdd_eeff);
 
-fn bytes_of(hex: &str) -> Vec<u8> {
+fn from_hex(hex: &str) -> Vec<u8> {
     (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap()).collect()
 }
 
@@ -26,7 +26,7 @@ fn assert_request_bytes(
     make: fn(i16) -> FetchRequest,
 ) {
     for version in versions {
-        let expected = bytes_of(hex);
+        let expected = from_hex(hex);
         assert_eq!(expected.len(), length);
         let message = make(version);
         let mut body = BytesMut::new();
@@ -54,7 +54,7 @@ fn assert_response_bytes(
     make: fn(i16) -> FetchResponse,
 ) {
     for version in versions {
-        let expected = bytes_of(hex);
+        let expected = from_hex(hex);
         assert_eq!(expected.len(), length);
         let message = make(version);
         let mut body = BytesMut::new();
@@ -84,7 +84,7 @@ fn an_error_without_a_session() {
 
 fn one_partition(version: i16) -> FetchResponse {
     let mut response = ResponseBuilder::new(version, ErrorCode::None, 123, 0);
-    response.push(FOO, "foo", error_free(0, 10).with_records(None));
+    response.push(FOO, "foo", partition_without_error(0, 10).with_records(None));
     response.finish()
 }
 
@@ -111,7 +111,7 @@ fn a_partition_that_diverges() {
     assert_response_bytes(13..=18, hex, 82, |version| {
         let mut response = ResponseBuilder::new(version, ErrorCode::None, 123, 0);
         let epoch = EpochEndOffset::default().with_epoch(3).with_end_offset(90);
-        let partition = error_free(0, 105).with_diverging_epoch(epoch);
+        let partition = partition_without_error(0, 105).with_diverging_epoch(epoch);
         response.push(FOO, "", partition);
         response.finish()
     });
@@ -125,8 +125,8 @@ fn a_partition_with_a_current_leader_hint() {
     assert_response_bytes(16..=18, hex, 99, |version| {
         let mut response = ResponseBuilder::new(version, ErrorCode::None, 123, 0);
         let leader = LeaderIdAndEpoch::default().with_leader_id(2.into()).with_leader_epoch(5);
-        let partition = error_free(0, -1)
-            .with_error_code(6)
+        let partition = partition_without_error(0, -1)
+            .with_error_code(ErrorCode::NotLeaderOrFollower.code())
             .with_log_start_offset(-1)
             .with_current_leader(leader);
         response.push(FOO, "foo", partition);
@@ -135,7 +135,7 @@ fn a_partition_with_a_current_leader_hint() {
     });
 }
 
-/// A consumer's request: wait 500 ms, 1 byte at least, 1 MiB at most.
+/// A consumer's request with `max_wait_ms` 500, `min_bytes` 1 and `max_bytes` 1 MiB.
 fn consumer(version: i16, metadata: FetchMetadata) -> RequestBuilder {
     let message =
         FetchRequest::default().with_max_wait_ms(500).with_min_bytes(1).with_max_bytes(1_048_576);

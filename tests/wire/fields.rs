@@ -1,7 +1,7 @@
 //! Fields that the `kafka-protocol` types lack, or lack at some version, are at the byte positions
 //! where Kafka has them.
 
-use crate::filled::ID;
+use crate::sample_requests::SAMPLE_UUID;
 use bytes::{Bytes, BytesMut};
 use kafka_coordination::wire::fields::{
     AckWhenCommittedField, ErrorMessageField, IntendedNodeFields, IsCordonedField, TopicIdField,
@@ -26,26 +26,27 @@ fn body(api_key: u8, version: u8, body: &[&[u8]]) -> RequestKind {
 #[test]
 fn topics_are_named_by_their_ids() {
     // Group "g", generation 1, member "m", no instance; one topic without partitions.
-    let bytes: [&[u8]; 3] = [b"\x02g\0\0\0\x01\x02m\0\x02", ID.as_bytes(), b"\x01\0\0"];
+    let bytes: [&[u8]; 3] = [b"\x02g\0\0\0\x01\x02m\0\x02", SAMPLE_UUID.as_bytes(), b"\x01\0\0"];
     let RequestKind::OffsetCommit(commit) = body(8, 10, &bytes) else { panic!() };
-    assert_eq!(commit.topics[0].topic_id, ID);
+    assert_eq!(commit.topics[0].topic_id, SAMPLE_UUID);
     assert!(commit.topics[0].unknown_tagged_fields.is_empty());
 
     // One group "g" with a null member id, and one topic without partitions; `require_stable` is
     // false.
-    let bytes: [&[u8]; 3] = [b"\x02\x02g\0\xff\xff\xff\xff\x02", ID.as_bytes(), b"\x01\0\0\0\0"];
+    let bytes: [&[u8]; 3] =
+        [b"\x02\x02g\0\xff\xff\xff\xff\x02", SAMPLE_UUID.as_bytes(), b"\x01\0\0\0\0"];
     let RequestKind::OffsetFetch(fetch) = body(9, 10, &bytes) else { panic!() };
-    assert_eq!(fetch.groups[0].topics.as_ref().unwrap()[0].topic_id, ID);
+    assert_eq!(fetch.groups[0].topics.as_ref().unwrap()[0].topic_id, SAMPLE_UUID);
 
     // Transactional id "t", group "g", producer 1 and epoch 2; the rest as above.
     let bytes: [&[u8]; 4] = [
         b"\x02t\x02g\0\0\0\0\0\0\0\x01\0\x02",
         b"\0\0\0\x01\x02m\0\x02",
-        ID.as_bytes(),
+        SAMPLE_UUID.as_bytes(),
         b"\x01\0\0",
     ];
     let RequestKind::TxnOffsetCommit(commit) = body(28, 6, &bytes) else { panic!() };
-    assert_eq!(commit.topics[0].topic_id(), ID);
+    assert_eq!(commit.topics[0].topic_id(), SAMPLE_UUID);
 }
 
 #[test]
@@ -77,7 +78,7 @@ fn a_request_names_its_target_node() {
 
 #[test]
 fn add_voter_has_ack_when_committed() {
-    let voter: [&[u8]; 3] = [b"\0\0\0\0\x01\0\0\0\x02", ID.as_bytes(), b"\x01"];
+    let voter: [&[u8]; 3] = [b"\0\0\0\0\x01\0\0\0\x02", SAMPLE_UUID.as_bytes(), b"\x01"];
     for (rest, waits) in [(&b"\0\0"[..], false), (b"\x01\0", true)] {
         let bytes = [voter.concat(), rest.to_vec()].concat();
         let RequestKind::AddRaftVoter(request) = body(80, 1, &[&bytes]) else { panic!() };
@@ -99,9 +100,9 @@ fn response(api_key: u8, version: u8, body: &ResponseKind) -> Bytes {
 fn responses_have_a_field_only_at_versions_that_define_it() {
     let topic = TxnOffsetCommitResponseTopic::default()
         .with_name(StrBytes::from_static_str("foo").into())
-        .with_topic_id(ID);
+        .with_topic_id(SAMPLE_UUID);
     let result = TxnOffsetCommitResponse::default().with_topics(vec![topic]).into();
-    let by_id = [b"\0\0\0\0\x02", &ID.as_bytes()[..], b"\x01\0\0"].concat();
+    let by_id = [b"\0\0\0\0\x02", &SAMPLE_UUID.as_bytes()[..], b"\x01\0\0"].concat();
     assert_eq!(response(28, 6, &result), by_id);
     assert_eq!(response(28, 5, &result), &b"\0\0\0\0\x02\x04foo\x01\0\0"[..]);
 

@@ -1,5 +1,5 @@
-//! Messages that Apache Kafka 4.4.0 has encoded, one per line: the kind, the API key, the version,
-//! and the bytes from the header on.
+//! Reads files of messages that Apache Kafka 4.4.0 has encoded. Each line has a kind (such as
+//! `request` or `response`), the API key, the version, and the message in hex, header included.
 
 use bytes::{Bytes, BytesMut};
 use kafka_coordination::wire::{Preamble, decode_request, encode_response};
@@ -8,11 +8,11 @@ use kafka_protocol::messages::{RequestKind, ResponseKind};
 /// Returns the API key, version and bytes of all messages of a kind.
 pub(super) fn messages(file: &str, kind: &str) -> impl Iterator<Item = (i16, i16, Bytes)> {
     file.lines().filter_map(move |line| {
-        let words: Vec<_> = line.split(' ').collect();
-        let hex = words[3].as_bytes().chunks(2);
+        let columns: Vec<_> = line.split(' ').collect();
+        let hex = columns[3].as_bytes().chunks(2);
         let bytes = hex.map(|byte| u8::from_str_radix(str::from_utf8(byte).unwrap(), 16).unwrap());
-        let (key, version) = (words[1].parse().unwrap(), words[2].parse().unwrap());
-        (words[0] == kind).then(|| (key, version, bytes.collect()))
+        let (key, version) = (columns[1].parse().unwrap(), columns[2].parse().unwrap());
+        (columns[0] == kind).then(|| (key, version, bytes.collect()))
     })
 }
 

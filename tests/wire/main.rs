@@ -3,7 +3,7 @@
     clippy::unwrap_used,
     clippy::panic,
     clippy::indexing_slicing,
-    reason = "what a test's helper cannot do fails the test"
+    reason = "a test may fail by panicking"
 )]
 
 mod altered;
@@ -13,16 +13,16 @@ mod fetch_responses;
 mod fetch_sessions;
 mod fetch_vectors;
 mod fields;
-mod filled;
 mod groups;
 mod kafka_bytes;
+mod lenient_decoding;
 mod malformed;
 mod quorum;
 mod raft;
 mod replication;
+mod sample_requests;
 #[path = "../support/seed.rs"]
 mod seed;
 mod streams;
-mod tolerance;
-mod topics;
+mod topic_requests;
 mod transactions;

@@ -1,6 +1,6 @@
 //! Requests with invalid lengths: each API at each version, corrupted at each byte.
 
-use crate::filled;
+use crate::sample_requests;
 use crate::seed::seed;
 use bytes::Bytes;
 use kafka_coordination::ErrorCode;
@@ -23,9 +23,9 @@ fn decode(bytes: &[u8]) -> Result<(), WireError> {
 #[test]
 fn every_api_and_version_decodes_to_what_was_encoded() {
     let mut count = 0;
-    for (key, version) in filled::apis() {
-        let (header, body) = filled::request(key, version);
-        let bytes = filled::encode(&header, &body);
+    for (key, version) in sample_requests::apis() {
+        let (header, body) = sample_requests::request(key, version);
+        let bytes = sample_requests::encode(&header, &body);
         let decoded = decode_request(bytes);
         assert_eq!(decoded, Ok((header, body)), "{key:?} v{version}");
         count += 1;
@@ -36,9 +36,9 @@ fn every_api_and_version_decodes_to_what_was_encoded() {
 /// An ordinary request is decoded directly from the received bytes, without a rewritten copy.
 #[test]
 fn an_ordinary_request_allocates_no_more_than_kafka_protocol_does() {
-    for (key, version) in filled::apis() {
-        let (header, body) = filled::request(key, version);
-        let bytes = filled::encode(&header, &body);
+    for (key, version) in sample_requests::apis() {
+        let (header, body) = sample_requests::request(key, version);
+        let bytes = sample_requests::encode(&header, &body);
         let mut unread = bytes.clone();
         let expected = allocation_counter::measure(|| {
             RequestHeader::decode(&mut unread, key.request_header_version(version)).unwrap();
@@ -55,8 +55,8 @@ fn an_ordinary_request_allocates_no_more_than_kafka_protocol_does() {
 #[test]
 fn records_are_shared_with_the_request() {
     for version in 3..=13 {
-        let (header, body) = filled::request(ApiKey::Produce, version);
-        let bytes = filled::encode(&header, &body);
+        let (header, body) = sample_requests::request(ApiKey::Produce, version);
+        let bytes = sample_requests::encode(&header, &body);
         let range = bytes.as_ptr_range();
         let Ok((_, RequestKind::Produce(produce))) = decode_request(bytes.clone()) else {
             panic!("v{version} does not decode");
@@ -70,9 +70,9 @@ fn records_are_shared_with_the_request() {
 
 #[test]
 fn a_request_truncated_at_any_byte_is_rejected() {
-    for (key, version) in filled::apis() {
-        let (header, body) = filled::request(key, version);
-        let bytes = filled::encode(&header, &body);
+    for (key, version) in sample_requests::apis() {
+        let (header, body) = sample_requests::request(key, version);
+        let bytes = sample_requests::encode(&header, &body);
         for length in 0..bytes.len() {
             let decoded = decode(&bytes[..length]);
             assert!(
@@ -80,7 +80,7 @@ fn a_request_truncated_at_any_byte_is_rejected() {
                     decoded,
                     Err(WireError::Truncated { .. } | WireError::CountTooLarge { .. })
                 ),
-                "{key:?} v{version} cut at {length}: {decoded:?}"
+                "{key:?} v{version} truncated at {length}: {decoded:?}"
             );
         }
     }
@@ -105,29 +105,31 @@ fn corruption_at_any_byte_stays_within_the_memory_bound() {
     ];
     const RANDOM_BYTES: usize = 4;
     let mut random = Pcg64Mcg::new(0x5eed + (u128::from(seed()) << 16));
-    let (mut refused, mut decoded) = (0, 0);
-    for (key, version) in filled::apis() {
-        let (header, body) = filled::request(key, version);
-        let bytes = filled::encode(&header, &body);
+    let (mut rejected, mut decoded) = (0, 0);
+    for (key, version) in sample_requests::apis() {
+        let (header, body) = sample_requests::request(key, version);
+        let bytes = sample_requests::encode(&header, &body);
         for offset in 0..bytes.len() {
-            let noise: [[u8; RANDOM_BYTES]; 2] = core::array::from_fn(|_| {
-                let mut noise = [0; RANDOM_BYTES];
-                random.fill_bytes(&mut noise);
-                noise
+            let random_bytes: [[u8; RANDOM_BYTES]; 2] = core::array::from_fn(|_| {
+                let mut random_bytes = [0; RANDOM_BYTES];
+                random.fill_bytes(&mut random_bytes);
+                random_bytes
             });
-            let noise = noise.iter().flat_map(|noise| [&noise[..1], &noise[..]]);
-            for corruption in CORRUPTIONS.iter().copied().chain(noise) {
+            let random_bytes = random_bytes
+                .iter()
+                .flat_map(|random_bytes| [&random_bytes[..1], &random_bytes[..]]);
+            for corruption in CORRUPTIONS.iter().copied().chain(random_bytes) {
                 let mut corrupted = bytes.to_vec();
                 let end = bytes.len().min(offset + corruption.len());
                 corrupted[offset..end].copy_from_slice(&corruption[..end - offset]);
                 match decode(&corrupted) {
                     Ok(()) => decoded += 1,
-                    Err(_) => refused += 1,
+                    Err(_) => rejected += 1,
                 }
             }
         }
     }
-    assert!(refused > 50_000 && decoded > 50_000, "{refused} {decoded}");
+    assert!(rejected > 50_000 && decoded > 50_000, "{rejected} {decoded}");
 }
 
 #[test]
@@ -151,16 +153,16 @@ fn a_tiny_fetch_request_with_a_huge_topic_count_is_rejected() {
 
 #[test]
 fn an_unsupported_request_is_reported_and_can_still_get_a_response() {
-    let future = [0, 18, 0, 99, 0, 0, 0, 7, 1, 2, 3];
+    let future_version = [0, 18, 0, 99, 0, 0, 0, 7, 1, 2, 3];
     assert_eq!(
-        decode(&future),
+        decode(&future_version),
         Err(WireError::UnsupportedVersion { api_key: 18, version: 99, first: 0, last: 5 })
     );
-    assert_eq!(decode(&future).unwrap_err().code(), ErrorCode::UnsupportedVersion);
-    let preamble = Preamble::read(&future).unwrap();
-    assert_eq!(preamble.api_key, 18);
-    assert_eq!(preamble.api_version, 99);
-    assert_eq!(preamble.correlation_id, 7);
+    assert_eq!(decode(&future_version).unwrap_err().code(), ErrorCode::UnsupportedVersion);
+    let header_prefix = Preamble::read(&future_version).unwrap();
+    assert_eq!(header_prefix.api_key, 18);
+    assert_eq!(header_prefix.api_version, 99);
+    assert_eq!(header_prefix.correlation_id, 7);
     assert_eq!(
         decode(&[0x7f, 0, 0, 0, 0, 0, 0, 0]),
         Err(WireError::UnsupportedApi { api_key: 0x7f00 })
@@ -173,7 +175,7 @@ fn an_unsupported_request_is_reported_and_can_still_get_a_response() {
 }
 
 #[test]
-fn null_where_it_is_not_allowed_is_refused() {
+fn null_in_a_non_nullable_field_is_rejected() {
     // Heartbeat version 0 without a group id.
     let header = [0, 12, 0, 0, 0, 0, 0, 7, 0xff, 0xff];
     let null = [&header[..], &[0xff, 0xff, 0, 0, 0, 1, 0, 0]].concat();

@@ -22,21 +22,21 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
 use kafka_protocol::records::RecordBatchDecoder;
 
-const KEY: ReplicaKey = ReplicaKey::from_wire(7, 0x7000_0000_0000_0000_0000_0000_0000_0001);
+const VOTER_KEY: ReplicaKey = ReplicaKey::from_wire(7, 0x7000_0000_0000_0000_0000_0000_0000_0001);
 
 fn endpoints() -> Endpoints {
     Endpoints::new([Endpoint::new("CONTROLLER", "a", 9_093), Endpoint::new("OTHER", "b", u16::MAX)])
 }
 
 fn add_voter(acknowledge: Acknowledge) -> AddVoter<'static> {
-    AddVoter { cluster_id: Some("cluster"), voter: KEY, endpoints: endpoints(), acknowledge }
+    AddVoter { cluster_id: Some("cluster"), voter: VOTER_KEY, endpoints: endpoints(), acknowledge }
 }
 
 fn update_voter() -> UpdateVoter<'static> {
     UpdateVoter {
         cluster_id: None,
         leader_epoch: 5,
-        voter: KEY,
+        voter: VOTER_KEY,
         endpoints: endpoints(),
         min_version: 0,
         max_version: 1,
@@ -44,19 +44,19 @@ fn update_voter() -> UpdateVoter<'static> {
     }
 }
 
-pub(crate) fn add() -> AddRaftVoterRequest {
+pub(crate) fn add_request() -> AddRaftVoterRequest {
     kraft::add_voter_request(&add_voter(Acknowledge::Committed), 2_000)
 }
 
-pub(crate) fn remove() -> RemoveRaftVoterRequest {
-    kraft::remove_voter_request(&RemoveVoter { cluster_id: Some(""), voter: KEY })
+pub(crate) fn remove_request() -> RemoveRaftVoterRequest {
+    kraft::remove_voter_request(&RemoveVoter { cluster_id: Some(""), voter: VOTER_KEY })
 }
 
-pub(crate) fn update() -> UpdateRaftVoterRequest {
+pub(crate) fn update_request() -> UpdateRaftVoterRequest {
     kraft::update_voter_request(&update_voter())
 }
 
-pub(crate) fn describe() -> DescribeQuorumRequest {
+pub(crate) fn describe_request() -> DescribeQuorumRequest {
     let topic = TopicData::default()
         .with_topic_name(StrBytes::from_static_str("__cluster_metadata").into())
         .with_partitions(vec![PartitionData::default()]);
@@ -77,7 +77,7 @@ fn requests_round_trip() {
 
 #[test]
 fn a_listener_without_a_name_is_reported() {
-    let mut request = add();
+    let mut request = add_request();
     request.listeners[0].name = StrBytes::from_static_str(" ");
     let added = kraft::add_voter(&request, Acknowledge::Committed);
     assert_eq!(added, Err(BlankListenerName));
@@ -87,16 +87,16 @@ fn a_listener_without_a_name_is_reported() {
 }
 
 /// The bytes of an `AddRaftVoter` request.
-fn add_bytes(acknowledge: Acknowledge, version: i16) -> Bytes {
+fn add_request_bytes(acknowledge: Acknowledge, version: i16) -> Bytes {
     let header =
         RequestHeader::default().with_request_api_key(80).with_request_api_version(version);
     let mut bytes = BytesMut::new();
     header.encode(&mut bytes, 2).unwrap();
-    kraft::encode_add_voter(&add(), acknowledge, version, &mut bytes).unwrap();
+    kraft::encode_add_voter(&add_request(), acknowledge, version, &mut bytes).unwrap();
     bytes.freeze()
 }
 
-// KIP-1186.
+// KIP-1186 added `AckWhenCommitted`.
 #[test]
 fn ack_when_committed_round_trips_from_version_1() {
     for (version, acknowledge, decoded) in [
@@ -104,27 +104,27 @@ fn ack_when_committed_round_trips_from_version_1() {
         (1, Acknowledge::Appended, Acknowledge::Appended),
         (1, Acknowledge::Committed, Acknowledge::Committed),
     ] {
-        let bytes = add_bytes(acknowledge, version);
+        let bytes = add_request_bytes(acknowledge, version);
         let (header, request, expected) = kraft::decode_add_voter(bytes.clone()).unwrap();
         assert_eq!((header.request_api_version, expected), (version, decoded));
-        assert_eq!(request, add());
+        assert_eq!(request, add_request());
         for end in 8..bytes.len() {
-            let cut = kraft::decode_add_voter(bytes.slice(..end));
-            assert!(cut.is_err(), "{version} {end} {cut:?}");
+            let truncated = kraft::decode_add_voter(bytes.slice(..end));
+            assert!(truncated.is_err(), "{version} {end} {truncated:?}");
         }
         let more = [bytes.as_ref(), &[0]].concat();
         assert_eq!(kraft::decode_add_voter(more.into()), Ok((header, request, expected)));
     }
     // Version 0 equals the encoding of `kafka-protocol`, byte for byte.
     let mut reference = BytesMut::new();
-    add().encode(&mut reference, 0).unwrap();
-    assert!(add_bytes(Acknowledge::Committed, 0).ends_with(&reference));
-    let error = kraft::encode_add_voter(&add(), Acknowledge::Committed, 2, &mut reference);
+    add_request().encode(&mut reference, 0).unwrap();
+    assert!(add_request_bytes(Acknowledge::Committed, 0).ends_with(&reference));
+    let error = kraft::encode_add_voter(&add_request(), Acknowledge::Committed, 2, &mut reference);
     assert!(matches!(error, Err(WireError::UnsupportedVersion { version: 2, .. })));
 }
 
 #[test]
-fn a_huge_count_of_listeners_takes_no_memory() {
+fn a_huge_listener_count_is_rejected_without_allocating() {
     // API key 80, version 1, null client and cluster ids; timeout, voter id and directory id;
     // 2147483646 listeners.
     let mut bytes = vec![0, 80, 0, 1, 0, 0, 0, 7, 0xff, 0xff, 0, 0];
@@ -145,9 +145,9 @@ fn a_response_has_a_message_only_if_it_is_an_error() {
         (kraft::add_voter_response(&Ok(())), kraft::remove_voter_response(&Ok(())));
     assert_eq!((added.error_code, added.error_message), (0, None));
     assert_eq!((removed.error_code, removed.error_message), (0, None));
-    let refused = kraft::add_voter_response(&Err(ChangeError::ChangePending));
-    assert_eq!(refused.error_code, ErrorCode::RequestTimedOut.code());
-    assert_eq!(refused.error_message.as_deref(), Some("another change of voters is in progress"));
+    let rejected = kraft::add_voter_response(&Err(ChangeError::ChangePending));
+    assert_eq!(rejected.error_code, ErrorCode::RequestTimedOut.code());
+    assert_eq!(rejected.error_message.as_deref(), Some("another change of voters is in progress"));
 }
 
 #[test]
@@ -168,8 +168,8 @@ fn an_update_voter_response_names_the_leader() {
 
 // KAFKA-16953: fields that a version lacks made the response fail to encode.
 #[test]
-fn a_replica_that_does_not_lead_returns_an_error_at_each_version() {
-    let response = kraft::describe_quorum_response(&describe(), None);
+fn describe_quorum_on_a_non_leader_returns_an_error_at_each_version() {
+    let response = kraft::describe_quorum_response(&describe_request(), None);
     assert_eq!((response.error_code, response.error_message.as_deref()), (0, Some("")));
     let partition = &response.topics[0].partitions[0];
     assert_eq!(partition.error_code, ErrorCode::NotLeaderOrFollower.code());
@@ -180,9 +180,9 @@ fn a_replica_that_does_not_lead_returns_an_error_at_each_version() {
 
 #[test]
 fn partitions_other_than_the_metadata_partition_are_unknown() {
-    let mut more = describe();
+    let mut more = describe_request();
     more.topics[0].partitions.push(PartitionData::default().with_partition_index(1));
-    let mut other = describe();
+    let mut other = describe_request();
     other.topics[0].topic_name = StrBytes::from_static_str("foo").into();
     for (request, partitions) in [(more, vec![0, 1]), (other, vec![0])] {
         let response = kraft::describe_quorum_response(&request, None);
@@ -193,15 +193,15 @@ fn partitions_other_than_the_metadata_partition_are_unknown() {
         let code = ErrorCode::UnknownTopicOrPartition.code();
         assert!(topic.partitions.iter().all(|it| it.error_code == code));
     }
-    let nothing = kraft::describe_quorum_response(&DescribeQuorumRequest::default(), None);
-    assert!(nothing.topics.is_empty());
+    let empty_response = kraft::describe_quorum_response(&DescribeQuorumRequest::default(), None);
+    assert!(empty_response.topics.is_empty());
 }
 
 // The two codecs are independent implementations.
 #[test]
 fn kafka_protocol_decodes_the_encoded_control_records() {
     let voters = VoterSet::new([VoterNode {
-        key: KEY,
+        key: VOTER_KEY,
         endpoints: endpoints(),
         supported_versions: SupportedVersions::ALL,
     }]);
@@ -226,7 +226,7 @@ fn kafka_protocol_decodes_the_encoded_control_records() {
     let version = KRaftVersionRecord::decode(&mut value(1), 0).unwrap();
     assert_eq!(version.k_raft_version, 1);
     let record = VotersRecord::decode(&mut value(2), 0).unwrap();
-    assert_eq!(record.voters[0].voter_directory_id.as_u128(), KEY.directory_bits());
+    assert_eq!(record.voters[0].voter_directory_id.as_u128(), VOTER_KEY.directory_bits());
     assert_eq!(record.voters[0].endpoints[1].port, u16::MAX);
     let mut written = BytesMut::new();
     record.encode(&mut written, 0).unwrap();

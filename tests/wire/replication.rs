@@ -1,6 +1,6 @@
 //! `AlterPartition` and `OffsetForLeaderEpoch`.
 
-use crate::filled::{ID, topic};
+use crate::sample_requests::{SAMPLE_UUID, topic};
 use kafka_protocol::messages::alter_partition_request::{BrokerState, PartitionData, TopicData};
 use kafka_protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
@@ -15,7 +15,7 @@ pub(crate) fn alter_partition(version: i16) -> AlterPartitionRequest {
     } else {
         partition.with_new_isr(vec![BrokerId(1), BrokerId(2)])
     };
-    let topic = TopicData::default().with_topic_id(ID).with_partitions(vec![partition]);
+    let topic = TopicData::default().with_topic_id(SAMPLE_UUID).with_partitions(vec![partition]);
     AlterPartitionRequest::default().with_broker_epoch(100).with_topics(vec![topic])
 }
 

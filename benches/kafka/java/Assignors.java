@@ -54,7 +54,7 @@ public class Assignors {
         mixed = group(SubscriptionType.HETEROGENEOUS, new HashSet<>(all), most);
     }
 
-    /** A group whose members alternate between two subscriptions. The last one has just joined. */
+    /** A group whose members alternate between two subscriptions. The last member has just joined. */
     private GroupSpec group(SubscriptionType type, Set<Uuid> even, Set<Uuid> odd) {
         Map<String, MemberSubscriptionAndAssignmentImpl> members = new HashMap<>();
         for (int member = 0; member < size - 1; member++) {

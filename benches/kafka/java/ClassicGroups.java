@@ -23,7 +23,7 @@ import org.openjdk.jmh.annotations.Scope;
 import org.openjdk.jmh.annotations.Setup;
 import org.openjdk.jmh.annotations.State;
 
-/** Heartbeats of members that are alone in their groups, and rebalances of groups of a hundred. */
+/** Heartbeats in classic groups of one member, and rebalances of classic groups of 100 members. */
 @State(Scope.Thread)
 public class ClassicGroups {
     private static final int MEMBERS = 100, LARGE = 20;

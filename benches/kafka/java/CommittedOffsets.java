@@ -13,7 +13,7 @@ import org.openjdk.jmh.annotations.Scope;
 import org.openjdk.jmh.annotations.Setup;
 import org.openjdk.jmh.annotations.State;
 
-/** Commits of consumers that are alone in their groups, for a thousand groups. */
+/** Offset commits in 1,000 consumer groups of one member each. */
 @State(Scope.Thread)
 public class CommittedOffsets {
     private static final int GROUPS = 1_000;

@@ -20,7 +20,7 @@ import org.openjdk.jmh.runner.options.OptionsBuilder;
 import org.openjdk.jmh.runner.options.TimeValue;
 import org.openjdk.jmh.runner.options.VerboseMode;
 
-/** Measures Kafka's classes and the crate in turn, and prints a table of both. */
+/** Benchmarks Kafka's classes and the crate alternately, and prints a table of the results. */
 public final class Comparison {
     /** An operation, with its JMH benchmark and the crate's bench and case. # stands for the size. */
     private record Operation(String name, String kafka, String bench, String crate, int... sizes) {}
@@ -127,7 +127,7 @@ public final class Comparison {
         }
     }
 
-    /** Measures an operation. Returns the cells of its row that follow the name. */
+    /** Measures an operation. Returns the columns of its table row after the name. */
     private String measure(Operation operation, int size) throws Exception {
         List<Round> rounds = new ArrayList<>();
         while (rounds.size() < (isQuick ? 1 : 5)) {

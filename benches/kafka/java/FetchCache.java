@@ -22,7 +22,7 @@ public class FetchCache {
 
     @Setup
     public void fill() {
-        // Whenever a session is created, the stalest is old enough to be evicted.
+        // Whenever a session is created, the least recently used session is old enough to be evicted.
         host = new FetchHost(FetchHost.PARTITIONS_PER_TOPIC, size, 1, size - 2);
         next = new FetchMetadata[size];
         for (int session = 0; session < size; session++) {
@@ -39,7 +39,7 @@ public class FetchCache {
         return host.begin(metadata, Map.of());
     }
 
-    /** A new session evicts the stalest. */
+    /** A new session evicts the least recently used session. */
     @Benchmark
     public FetchMetadata evicted() {
         return host.fetch(FetchMetadata.INITIAL, host.allPartitions);

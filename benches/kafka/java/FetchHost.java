@@ -23,7 +23,7 @@ final class FetchHost {
     static final int PARTITIONS_PER_TOPIC = 10;
     private static final short VERSION = 18;
 
-    /** All partitions, as the full fetch of a client names them. */
+    /** All partitions, as listed in a client's full fetch request. */
     final Map<TopicIdPartition, FetchRequest.PartitionData> allPartitions = new LinkedHashMap<>();
     final FetchResponseData.PartitionData[] logs;
     final Clock clock = new Clock();

@@ -10,7 +10,7 @@ import org.openjdk.jmh.annotations.Scope;
 import org.openjdk.jmh.annotations.Setup;
 import org.openjdk.jmh.annotations.State;
 
-/** Fetches of one session, whose broker has a hundred others. */
+/** Fetches in one session, on a broker that has 100 other sessions. */
 @State(Scope.Thread)
 public class FetchSessions {
     private static final MemoryRecords RECORDS = MemoryRecords.readableRecords(ByteBuffer.allocate(1_000));
@@ -50,7 +50,7 @@ public class FetchSessions {
         idle();
     }
 
-    /** A full fetch closes the session and opens the next. */
+    /** A full fetch closes the session and creates a new one. */
     @Benchmark
     public void created() {
         next = host.fetch(next.nextCloseExistingAttemptNew(), host.allPartitions);

@@ -20,7 +20,7 @@ import org.openjdk.jmh.annotations.Scope;
 import org.openjdk.jmh.annotations.Setup;
 import org.openjdk.jmh.annotations.State;
 
-/** The hash of a topic with three replicas per partition, each in another rack, and of a group whose topic hashes are known. */
+/** The hash of a topic with three replicas per partition in three racks, and of a group with cached topic hashes. */
 @State(Scope.Thread)
 public class Hashes {
     private static final List<String> RACKS = List.of("rack-aaa", "rack-bbb", "rack-ccc");

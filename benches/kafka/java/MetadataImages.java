@@ -23,7 +23,7 @@ import org.openjdk.jmh.annotations.Scope;
 import org.openjdk.jmh.annotations.Setup;
 import org.openjdk.jmh.annotations.State;
 
-/** An image of 100,000 partitions from the values of records. Unlike the crate, this side reads no batches or checksums. */
+/** Builds an image of 100,000 partitions from record values. Unlike the crate, it reads no batches or checksums. */
 @State(Scope.Thread)
 public class MetadataImages {
     private static final int PARTITIONS = 100_000;

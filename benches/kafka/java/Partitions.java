@@ -64,7 +64,10 @@ public class Partitions {
     private Partition[] partitions;
     private int offset;
 
-    /** Prints the heap that a partition takes without its log. */
+    /**
+     * Prints the heap usage of a partition, excluding its log. After {@code benches/kafka/run}:
+     * {@code java -cp "target/kafka/classes:$(<target/kafka/classpath)" beside.Partitions}.
+     */
     public static void main(String[] arguments) throws IOException {
         Partitions state = new Partitions();
         state.size = 10_000;

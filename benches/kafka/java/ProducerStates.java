@@ -1,4 +1,4 @@
-// `ProducerStateEntry.findDuplicateBatch` is visible in this package alone.
+// `ProducerStateEntry.findDuplicateBatch` is package-private.
 package org.apache.kafka.storage.internals.log;
 
 import java.io.File;

@@ -50,7 +50,7 @@ public class StreamsGroups {
                 .setProcessId(String.format("process-%05d", member / 2));
             applyResponse(heartbeats[member], send(join));
         }
-        // Each member reports its tasks, until a round writes nothing.
+        // Each member reports its tasks, until a round of heartbeats writes no records.
         for (long bytes = -1; bytes != host.bytes;) {
             bytes = host.bytes;
             for (StreamsGroupHeartbeatRequestData heartbeat : heartbeats) {

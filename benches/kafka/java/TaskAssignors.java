@@ -18,7 +18,7 @@ import org.openjdk.jmh.annotations.Scope;
 import org.openjdk.jmh.annotations.Setup;
 import org.openjdk.jmh.annotations.State;
 
-/** The sticky task assignor: two members in a process, four stateful tasks for each member, and one standby replica. */
+/** The sticky task assignor: two members per process, four stateful tasks per member, and one standby replica. */
 @State(Scope.Thread)
 public class TaskAssignors {
     private static final List<String> SUBTOPOLOGIES = List.of("0", "1", "2", "3");

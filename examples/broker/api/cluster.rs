@@ -1,5 +1,5 @@
-//! `Metadata`, `DescribeCluster` and `FindCoordinator`. The crate builds their responses from one
-//! metadata image; the broker auto-creates missing topics.
+//! `Metadata`, `DescribeCluster` and `FindCoordinator`. `kafka_coordination` builds their responses
+//! from one metadata image; the broker auto-creates missing topics.
 
 use crate::args::Endpoint;
 use crate::metadata::MetadataSource;

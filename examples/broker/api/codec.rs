@@ -13,7 +13,8 @@ use kafka_protocol::protocol::Encodable;
 /// The first flexible version of `Fetch`, with compact lengths and tagged fields.
 const FIRST_FLEXIBLE_FETCH_VERSION: i16 = 12;
 
-/// Encodes a response as a frame. `request` has the request's API key, version and correlation id.
+/// Encodes a response as a frame. `request` is the fixed-size prefix of the request header: the API
+/// key, version and correlation id.
 pub(super) fn encode(request: Preamble, response: &ResponseKind) -> RequestOutcome {
     reply(encode_message(request, response).map(|bytes| vec![bytes.freeze()]))
 }
@@ -118,7 +119,7 @@ mod tests {
         ];
         for version in 4..=18 {
             let mut without_records = ResponseBuilder::new(version, ErrorCode::None, 9, 0);
-            let mut with = without_records.clone();
+            let mut with_records = without_records.clone();
             let mut records = Vec::new();
             for (fill_byte, (name, index, lens)) in (1..).zip(partitions) {
                 let slices: Vec<_> =
@@ -126,13 +127,13 @@ mod tests {
                 let id = TopicId::from_u128(name.as_bytes()[0].into());
                 let partition = PartitionData::default().with_partition_index(index);
                 without_records.push(id, name, partition.clone());
-                with.push(id, name, partition.with_records(Some(slices.concat().into())));
+                with_records.push(id, name, partition.with_records(Some(slices.concat().into())));
                 records.push(slices);
             }
             let fetched = FetchResponseParts { response: without_records.finish(), records };
             let [high, low] = version.to_be_bytes();
             let request = Preamble::read(&[0, 1, high, low, 0, 0, 0, 5]).unwrap();
-            let copied = encode(request, &with.finish().into());
+            let copied = encode(request, &with_records.finish().into());
             assert_eq!(
                 frame_bytes(encode_fetch(request, fetched)),
                 frame_bytes(copied),

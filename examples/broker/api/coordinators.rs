@@ -1,5 +1,5 @@
-//! The group and transaction APIs. The crate's `dispatch` turns their requests into calls to the
-//! coordinators.
+//! The group and transaction APIs. The `dispatch` module of `kafka_coordination` turns their
+//! requests into calls to the coordinators.
 
 use crate::coordinator::{Coordinators, is_valid_regex};
 use crate::internal::OFFSETS_TOPIC;
@@ -105,12 +105,12 @@ const fn needs_offsets_topic(request: &RequestKind) -> bool {
     )
 }
 
-/// The priority of a request's writes. Members can leave and transactions can end even when the
-/// broker's storage is full.
+/// The priority of a request's writes when memory or disk is full. `Priority::Cleanup` writes are
+/// still accepted then, so that members can leave and transactions can end.
 fn priority(coordinators: &Coordinators, topics: &Topics, request: &RequestKind) -> Priority {
     let is_cleanup = match request {
-        // Deleting a streams group writes a barrier record for its topology description before the
-        // tombstones.
+        // Before its tombstones, deleting a streams group writes a record that marks the epoch of
+        // its stored topology description as uncertain (KIP-1331).
         RequestKind::LeaveGroup(_) | RequestKind::EndTxn(_) | RequestKind::DeleteGroups(_) => true,
         RequestKind::ConsumerGroupHeartbeat(heartbeat) => heartbeat.member_epoch < 0,
         // `InitProducerId` aborts the open transaction of the previous producer epoch.

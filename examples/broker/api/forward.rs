@@ -12,15 +12,15 @@ use kafka_protocol::messages::ApiKey;
 pub(super) async fn handle(
     controller: &Controller,
     peer: &ConnectionState,
-    preamble: Preamble,
+    header_prefix: Preamble,
     request: &Bytes,
 ) -> RequestOutcome {
-    let api_key = preamble.api_key;
+    let api_key = header_prefix.api_key;
     if [ApiKey::AlterConfigs as i16, ApiKey::IncrementalAlterConfigs as i16].contains(&api_key)
         && let Ok((_, decoded)) = decode_request(request.clone())
         && let Some(response) = configs::alter::reject_invalid(decoded)
     {
-        return codec::encode(preamble, &response);
+        return codec::encode(header_prefix, &response);
     }
     match controller.forward(request, peer.remote_address.ip()).await {
         Ok(response) => Frame::of([response]).map_or(RequestOutcome::Close, RequestOutcome::Reply),

@@ -40,9 +40,9 @@ const fn element_bytes(key: Option<ApiKey>) -> usize {
     }
 }
 
-/// Whether the API is a query: its response grows with the state of the broker, and the request is
-/// safe to re-execute.
-const fn is_query(key: ApiKey) -> bool {
+/// Whether the API is a read-only query: its response grows with the state of the broker, and the
+/// request is safe to re-execute.
+const fn is_read_only_query(key: ApiKey) -> bool {
     matches!(
         key,
         ApiKey::ConsumerGroupDescribe
@@ -80,7 +80,7 @@ impl Handler for Broker {
         drop(request_reservation);
         let is_streams_query =
             Preamble::read(&frame).is_ok_and(|it| it.api_key == StreamsApi::Describe as i16);
-        if key.is_some_and(is_query) || is_streams_query {
+        if key.is_some_and(is_read_only_query) || is_streams_query {
             return handle_query(self, peer, &frame).await;
         }
         let outcome = if key == Some(ApiKey::Produce) {
@@ -114,8 +114,8 @@ impl Handler for Broker {
     }
 }
 
-/// Handles a [query](is_query). Only one query runs at a time. If no memory can be reserved for the
-/// response, the response is dropped, and rebuilt once memory is reserved.
+/// Handles a [query](is_read_only_query). Only one query runs at a time. If no memory can be
+/// reserved for the response, the response is dropped, and rebuilt once memory is reserved.
 ///
 /// An `OffsetFetch` for stable offsets waits for replication. It must not block `Metadata` requests
 /// meanwhile, which clients need most when a replica has failed.
@@ -191,7 +191,7 @@ pub(super) fn is_offset_commit_within_limit(limits: &Limits, request: &RequestKi
 }
 
 /// Whether a request may decompress or compress records.
-pub(super) fn needs_codec(cache: &MetadataCache, request: &RequestKind) -> bool {
+pub(super) fn needs_compression_codec(cache: &MetadataCache, request: &RequestKind) -> bool {
     match request {
         RequestKind::Produce(request) => request.topic_data.iter().any(|data| {
             let topics = cache.topics();
@@ -220,21 +220,24 @@ mod tests {
     use kafka_coordination::producer::Record;
     use kafka_protocol::protocol::StrBytes;
 
-    /// A request that needs a codec runs off the network thread, whatever its size.
+    /// A request that needs a compression codec runs off the network thread, whatever its size.
     #[tokio::test]
     async fn a_small_produce_needs_a_codec_only_if_it_is_compressed() {
         let broker = Broker::new(Args::default()).unwrap();
         let topic = TestTopic { id: TopicId::ZERO, name: StrBytes::from_static_str("t") };
         let request = |bytes: Bytes| RequestKind::Produce(produce(&topic, 0, bytes));
-        let plain = batch(&[1], 1).unwrap();
-        assert!(!needs_codec(&broker.cache, &request(plain.clone())));
+        let uncompressed = batch(&[1], 1).unwrap();
+        assert!(!needs_compression_codec(&broker.cache, &request(uncompressed.clone())));
 
-        let plain = RecordBatch::read(&plain).unwrap();
+        let uncompressed = RecordBatch::read(&uncompressed).unwrap();
         let copy = |record: &Record<'_>, out: &mut Vec<u8>| records::put_record(out, record, 0, 0);
         for codec in [Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd] {
-            let mut compressed = records::rewrite(&plain, codec, 1 << 20, copy).unwrap();
+            let mut compressed = records::rewrite(&uncompressed, codec, 1 << 20, copy).unwrap();
             batch_fields::set_length_and_crc(&mut compressed);
-            assert!(needs_codec(&broker.cache, &request(compressed.into())), "{codec:?}");
+            assert!(
+                needs_compression_codec(&broker.cache, &request(compressed.into())),
+                "{codec:?}"
+            );
         }
     }
 }

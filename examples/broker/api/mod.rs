@@ -39,7 +39,8 @@ use std::fmt::Display;
 use std::ops::RangeInclusive;
 use tracing::warn;
 
-/// The APIs that the broker serves itself, and not through the crate's `dispatch` or `streams`.
+/// The APIs that the broker serves itself, and not through the `dispatch` or `streams` modules of
+/// `kafka_coordination`.
 const OWN_APIS: [(ApiKey, RangeInclusive<i16>); 18] = [
     (ApiKey::Produce, 3..=13),
     (ApiKey::Fetch, 4..=18),
@@ -69,14 +70,14 @@ fn served_apis() -> impl Iterator<Item = (ApiKey, RangeInclusive<i16>)> {
 /// Decodes a request, and passes it to its handler with the parts of the broker that the handler
 /// needs. For any input, decoding allocates at most a few times the size of the request.
 async fn route(broker: &Broker, peer: &mut ConnectionState, frame: Bytes) -> RequestOutcome {
-    let Ok(preamble) = Preamble::read(&frame) else {
+    let Ok(header_prefix) = Preamble::read(&frame) else {
         return close(peer, "the request is shorter than a header");
     };
-    let Preamble { api_key, api_version: version, .. } = preamble;
+    let Preamble { api_key, api_version: version, .. } = header_prefix;
     if let Some(controller) = broker.metadata_source.controller()
         && forwarded_versions(api_key).is_some_and(|versions| versions.contains(&version))
     {
-        return forward::handle(controller, peer, preamble, &frame).await;
+        return forward::handle(controller, peer, header_prefix, &frame).await;
     }
     if let Some(api) = StreamsApi::from_key(api_key) {
         let Broker { metadata_source, coordinators, internal_topics, .. } = broker;
@@ -86,7 +87,7 @@ async fn route(broker: &Broker, peer: &mut ConnectionState, frame: Bytes) -> Req
             internal_topics,
             peer,
             api,
-            preamble,
+            header_prefix,
             frame,
         )
         .await;
@@ -97,7 +98,7 @@ async fn route(broker: &Broker, peer: &mut ConnectionState, frame: Bytes) -> Req
     if !versions.contains(&version) {
         return match key {
             ApiKey::ApiVersions => {
-                codec::encode(preamble, &api_versions::unsupported_version_response())
+                codec::encode(header_prefix, &api_versions::unsupported_version_response())
             }
             _ => close(peer, format_args!("{key:?} version {version} is not served")),
         };
@@ -114,7 +115,7 @@ async fn route(broker: &Broker, peer: &mut ConnectionState, frame: Bytes) -> Req
     }
     // A few compressed bytes can expand to any size, so `block_if_large` must treat such a request
     // as large.
-    let (permit, bytes) = if memory::needs_codec(&broker.cache, &request) {
+    let (permit, bytes) = if memory::needs_compression_codec(&broker.cache, &request) {
         (broker.network.decompression_permits.acquire().await.ok(), usize::MAX)
     } else {
         (None, bytes)
@@ -123,7 +124,7 @@ async fn route(broker: &Broker, peer: &mut ConnectionState, frame: Bytes) -> Req
         let client_id = header.client_id.as_deref().unwrap_or_default();
         let fetched = fetch_handler(broker).handle(peer, client_id, version, request).await;
         peer.client.record_api_call(api_key, version);
-        return block_if_large(fetched.cost(), || codec::encode_fetch(preamble, fetched));
+        return block_if_large(fetched.cost(), || codec::encode_fetch(header_prefix, fetched));
     }
     let is_acks_zero = matches!(&request, RequestKind::Produce(request) if request.acks == 0);
     let response = match request {
@@ -158,7 +159,7 @@ async fn route(broker: &Broker, peer: &mut ConnectionState, frame: Bytes) -> Req
         {
             RequestOutcome::Disconnect
         }
-        response => codec::encode(preamble, &response),
+        response => codec::encode(header_prefix, &response),
     }
 }
 

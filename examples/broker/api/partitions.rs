@@ -4,7 +4,7 @@ use super::configs::string;
 use super::dedup::dedup;
 use crate::api_error::ApiError;
 use crate::metadata::LocalController;
-use crate::metadata::local::topics::grow;
+use crate::metadata::local::topics::create_partitions;
 use kafka_coordination::ErrorCode;
 use kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
 use kafka_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
@@ -15,13 +15,13 @@ pub(super) fn handle(
 ) -> CreatePartitionsResponse {
     let requested = dedup(request.topics, |requested| requested.name.clone());
     let results = requested.map(|(requested, is_repeated)| {
-        let grown = if is_repeated {
+        let created = if is_repeated {
             Err(ApiError::new(ErrorCode::InvalidRequest, "Duplicate topic name."))
         } else {
-            grow(local, &requested, request.validate_only)
+            create_partitions(local, &requested, request.validate_only)
         };
         let result = CreatePartitionsTopicResult::default().with_name(requested.name);
-        match grown {
+        match created {
             Ok(()) => result.with_error_message(None),
             Err(ApiError { code, message, .. }) => {
                 result.with_error_code(code.code()).with_error_message(Some(string(message)))

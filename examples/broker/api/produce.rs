@@ -67,6 +67,7 @@ struct PartitionRecords<'a> {
 }
 
 /// A batch that waits for the transaction coordinator to verify or add its partition (KIP-890).
+/// `Admission` is the state of that verification.
 struct PendingVerification<'a> {
     entry: &'a PartitionRecords<'a>,
     partition: &'a Partition,
@@ -133,7 +134,7 @@ pub(super) async fn append(
     drop(permit);
     if !unverified.is_empty() {
         let admissions: Vec<_> = unverified.iter().map(|it| &it.admission).collect();
-        let codes = handler.coordinators.admit(transactional_id, &admissions).await;
+        let codes = handler.coordinators.verify_partitions(transactional_id, &admissions).await;
         let has_reencoded = unverified.iter().any(|it| it.batch.is_none());
         let _permit =
             if has_reencoded { handler.decompression_permits.acquire().await.ok() } else { None };

@@ -24,7 +24,7 @@ pub(super) async fn handle(
     internal_topics: &Arc<InternalTopicCreator>,
     peer: &ConnectionState,
     api: StreamsApi,
-    preamble: Preamble,
+    header_prefix: Preamble,
     frame: Bytes,
 ) -> RequestOutcome {
     let (header, request) = match block_if_large(frame.len(), || decode_request(frame)) {
@@ -36,9 +36,9 @@ pub(super) async fn handle(
     if let Some(heartbeat) = response.heartbeat_mut() {
         internal_topics.request(heartbeat);
     }
-    peer.client.record_api_call(preamble.api_key, preamble.api_version);
+    peer.client.record_api_call(header_prefix.api_key, header_prefix.api_version);
     let mut bytes = BytesMut::new();
-    let encoded = encode_response(preamble, &response, &mut bytes).ok();
+    let encoded = encode_response(header_prefix, &response, &mut bytes).ok();
     encoded
         .and_then(|()| Frame::of(vec![bytes.freeze()]))
         .map_or(RequestOutcome::Close, RequestOutcome::Reply)
@@ -54,7 +54,7 @@ async fn respond(
     if metadata_source.cache().topics().image().feature(FEATURE.0) < 1 {
         return request.error_response(ErrorCode::UnsupportedVersion);
     }
-    // Members can leave even when the broker's storage is full.
+    // `Priority::Cleanup` writes are accepted even when storage is full, so members can leave.
     let is_leaving = matches!(&request, StreamsRequest::Heartbeat(it) if it.member_epoch < 0);
     let priority = if is_leaving { Priority::Cleanup } else { Priority::Normal };
     let topics = ensure_offsets_topic(metadata_source, metadata_source.cache().topics());

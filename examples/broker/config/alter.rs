@@ -1,6 +1,6 @@
 //! Incremental changes of the config overrides of a topic or a group.
 
-use super::definitions::Definition;
+use super::definitions::ConfigDefinition;
 use super::value::list_items;
 use super::{BrokerDefaults, ConfigOverrides};
 
@@ -22,7 +22,7 @@ impl AlterConfigOp {
     /// Applies the change. The error is Kafka's message.
     pub(crate) fn apply(
         self,
-        definitions: &'static [Definition],
+        definitions: &'static [ConfigDefinition],
         defaults: &BrokerDefaults,
         overrides: &mut ConfigOverrides,
         name: &str,
@@ -60,13 +60,13 @@ impl AlterConfigOp {
 
 /// The items of a config whose type is `LIST`.
 fn current_items(
-    definitions: &'static [Definition],
+    definitions: &'static [ConfigDefinition],
     defaults: &BrokerDefaults,
     overrides: &ConfigOverrides,
     name: &str,
     operation: &str,
 ) -> Result<Vec<String>, String> {
-    let definition = Definition::find(definitions, name)
+    let definition = ConfigDefinition::find(definitions, name)
         .filter(|definition| definition.kind.is_list())
         .ok_or_else(|| format!("Can't {operation} to key {name} because its type is not LIST."))?;
     let value = overrides.get(name).cloned().unwrap_or_else(|| defaults.value(definition).0);

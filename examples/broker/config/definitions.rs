@@ -6,7 +6,7 @@ use super::value::ConfigType::{
 
 /// The definition of a topic or group config. Kafka: `ConfigDef.ConfigKey`.
 #[derive(Debug)]
-pub(crate) struct Definition {
+pub(crate) struct ConfigDefinition {
     pub(crate) name: &'static str,
     pub(crate) kind: ConfigType,
     /// The default value. It applies unless the topic, the group or the broker overrides it.
@@ -24,7 +24,7 @@ const WEEK_MS: &str = "604800000";
 const LONG_MAX: &str = "9223372036854775807";
 
 /// All topic configs, sorted by name.
-pub(crate) const DEFINITIONS: &[Definition] = &[
+pub(crate) const DEFINITIONS: &[ConfigDefinition] = &[
     with_synonym("cleanup.policy", ListOf(&["compact", "delete"]), "delete", "log.cleanup.policy")
         .documentation(
             "Whether old segments are deleted, compacted to the latest record per key, or both.",
@@ -139,12 +139,16 @@ const COMPRESSION_TYPES: &[&str] = &["uncompressed", "zstd", "lz4", "snappy", "g
 const TIMESTAMP_TYPES: &[&str] = &["CreateTime", "LogAppendTime"];
 
 /// Finds a topic config by name.
-pub(crate) fn find(name: &str) -> Option<&'static Definition> {
-    Definition::find(DEFINITIONS, name)
+pub(crate) fn find(name: &str) -> Option<&'static ConfigDefinition> {
+    ConfigDefinition::find(DEFINITIONS, name)
 }
 
-pub(super) const fn new(name: &'static str, kind: ConfigType, default: &'static str) -> Definition {
-    Definition {
+pub(super) const fn new(
+    name: &'static str,
+    kind: ConfigType,
+    default: &'static str,
+) -> ConfigDefinition {
+    ConfigDefinition {
         name,
         kind,
         default,
@@ -160,12 +164,16 @@ pub(super) const fn with_synonym(
     kind: ConfigType,
     default: &'static str,
     broker_synonym: &'static str,
-) -> Definition {
+) -> ConfigDefinition {
     let default_synonym = Some((broker_synonym, default));
-    Definition { broker_synonym: Some(broker_synonym), default_synonym, ..new(name, kind, default) }
+    ConfigDefinition {
+        broker_synonym: Some(broker_synonym),
+        default_synonym,
+        ..new(name, kind, default)
+    }
 }
 
-impl Definition {
+impl ConfigDefinition {
     /// Finds a config by name. `definitions` must be sorted by name.
     pub(crate) fn find(definitions: &'static [Self], name: &str) -> Option<&'static Self> {
         definitions.get(definitions.binary_search_by_key(&name, |definition| definition.name).ok()?)

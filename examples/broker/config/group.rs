@@ -3,7 +3,7 @@
 //! The configs of consumer groups and streams groups are passed to the group coordinator. Share
 //! group configs are validated and described, but have no effect: the broker has no share groups.
 
-use super::definitions::{Definition, new, with_synonym};
+use super::definitions::{ConfigDefinition, new, with_synonym};
 use super::value::ConfigType::{AnyString, Boolean, Bounded, Int, ListOf, OffsetReset, OneOf};
 use super::{BrokerDefaults, ConfigOverrides};
 use kafka_coordination::group::GroupSettings;
@@ -39,7 +39,7 @@ macro_rules! without_broker_synonym {
 }
 
 /// All group configs, sorted by name.
-pub(crate) const DEFINITIONS: &[Definition] = &[
+pub(crate) const DEFINITIONS: &[ConfigDefinition] = &[
     with_group_synonym!(
         "consumer.assignment.interval.ms",
         Bounded(0, 15_000),
@@ -147,7 +147,7 @@ pub(crate) fn validate(
     overrides: &ConfigOverrides,
 ) -> Result<(), String> {
     for (name, value) in overrides {
-        let definition = Definition::find(DEFINITIONS, name)
+        let definition = ConfigDefinition::find(DEFINITIONS, name)
             .ok_or_else(|| format!("Unknown group config name: {name}"))?;
         let (min, max) = heartbeat_bounds(defaults.heartbeat_ms);
         let kind = if name == HEARTBEAT_INTERVAL { Bounded(min, max) } else { definition.kind };

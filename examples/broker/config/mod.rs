@@ -14,8 +14,8 @@ mod tests;
 pub(crate) mod value;
 
 use crate::args::Args;
-use crate::log::{Compaction, LogConfig};
-use definitions::{Definition, find};
+use crate::log::{CompactionConfig, LogConfig};
+use definitions::{ConfigDefinition, find};
 use kafka_coordination::broker::LogValidator;
 use kafka_coordination::metadata::{ClusterImage, ConfigResourceType};
 use kafka_coordination::producer::{self, TimestampType};
@@ -83,7 +83,7 @@ impl BrokerDefaults {
     }
 
     /// The value and source of a config that a topic or a group does not override.
-    pub(crate) fn value(&self, definition: &Definition) -> (String, ConfigSource) {
+    pub(crate) fn value(&self, definition: &ConfigDefinition) -> (String, ConfigSource) {
         let first = self.overrides(definition).next();
         first.unwrap_or_else(|| (definition.default.to_owned(), ConfigSource::Default))
     }
@@ -92,7 +92,7 @@ impl BrokerDefaults {
     /// validate dynamic broker configs, so invalid values are skipped.
     pub(crate) fn overrides(
         &self,
-        definition: &Definition,
+        definition: &ConfigDefinition,
     ) -> impl Iterator<Item = (String, ConfigSource)> + use<> {
         let dynamic_value = |source| {
             let (image, id) = self.dynamic_configs.as_ref()?;
@@ -124,7 +124,7 @@ impl BrokerDefaults {
     }
 
     /// The static value of the config's broker synonym, if it is set.
-    fn static_synonym_value(&self, definition: &Definition) -> Option<String> {
+    fn static_synonym_value(&self, definition: &ConfigDefinition) -> Option<String> {
         self.static_config.synonym_value(definition.broker_synonym?)
     }
 
@@ -134,7 +134,7 @@ impl BrokerDefaults {
         &self,
         overrides: &ConfigOverrides,
         source: ConfigSource,
-        definition: &Definition,
+        definition: &ConfigDefinition,
     ) -> (String, ConfigSource) {
         match overrides.get(definition.name) {
             Some(value) => (definition.kind.canonical(value), source),
@@ -223,7 +223,7 @@ impl TopicConfig {
     pub(crate) fn value(
         &self,
         defaults: &BrokerDefaults,
-        definition: &Definition,
+        definition: &ConfigDefinition,
     ) -> (String, ConfigSource) {
         defaults.resolve(&self.overrides, ConfigSource::Topic, definition)
     }
@@ -274,7 +274,7 @@ impl EffectiveValues<'_> {
     fn log(&self) -> LogConfig {
         let deletes = self.has_policy("delete");
         let segment_bytes = self.long("segment.bytes").unsigned_abs();
-        let compaction = self.has_policy("compact").then(|| Compaction {
+        let compaction = self.has_policy("compact").then(|| CompactionConfig {
             min_dirty_ratio: self.string("min.cleanable.dirty.ratio").parse().unwrap_or(0.5),
             min_lag_ms: self.long("min.compaction.lag.ms"),
             max_lag_ms: self.long("max.compaction.lag.ms"),
@@ -295,7 +295,7 @@ impl EffectiveValues<'_> {
     /// The size limit of the log. `--retention-bytes` is enforced batch by batch. As in Kafka, a
     /// topic's `retention.bytes` is the minimum to retain: the log may exceed it by one segment.
     fn retention_bytes(&self, segment_bytes: u64) -> Option<usize> {
-        let is_from_flag = |it: &Definition| {
+        let is_from_flag = |it: &ConfigDefinition| {
             self.defaults.value(it).1 == ConfigSource::StaticBroker
                 && self.defaults.static_synonym_value(it).is_none()
         };

@@ -272,9 +272,9 @@ fn records_get_the_compression_type_of_the_topic() {
         let stored = validate_and_append(&[("compression.type", name)], sent.clone()).unwrap();
         assert_eq!(header(&stored).compression, expected);
         // A topic with `compression.type=uncompressed` restores the original bytes.
-        let back =
+        let uncompressed =
             validate_and_append(&[("compression.type", "uncompressed")], stored.clone()).unwrap();
-        assert_eq!(back, sent, "{name}");
+        assert_eq!(uncompressed, sent, "{name}");
         let kept = validate_and_append(&[("compression.type", "producer")], stored).unwrap();
         assert_eq!(header(&kept).compression, expected);
     }

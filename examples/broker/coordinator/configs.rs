@@ -9,8 +9,8 @@ use kafka_coordination::transaction::{TransactionConfig, TransactionConfigError}
 /// The maximum number of transactional ids per coordinator, since clients choose the ids.
 const MAX_TRANSACTIONAL_IDS: usize = 100_000;
 
-/// The timeout of a plugin call. A call that `--stall-plugin` has stalled blocks its group this
-/// long.
+/// The timeout of a call to the topology description plugin (KIP-1331). A call that
+/// `--stall-plugin` has stalled blocks its group this long.
 const PLUGIN_TIMEOUT_MS: u32 = 600_000;
 
 /// The lower bound of one coordinator's memory limit, regardless of the partition count.

@@ -18,7 +18,7 @@ use kafka_coordination::{Clock, RequestId, SystemClock};
 use std::sync::Arc;
 use tracing::error;
 
-/// The configs and the plugin that the group coordinators of this broker share.
+/// The configs and the topology description plugin that all group coordinators share.
 #[derive(Debug)]
 pub(super) struct Shared {
     pub(super) config: GroupConfig,
@@ -30,7 +30,7 @@ pub(super) struct Shared {
 
 /// The group coordinator of one partition of `__consumer_offsets`.
 #[derive(Debug)]
-pub(super) struct Groups {
+pub(super) struct GroupShardState {
     shard: GroupShard,
     /// The latest metadata image that the shard has received.
     image: ClusterImage,
@@ -38,7 +38,7 @@ pub(super) struct Groups {
     clock: SystemClock,
 }
 
-impl Groups {
+impl GroupShardState {
     /// Applies a change of the topics. The shard must receive every change, in order.
     pub(super) fn set_image(&mut self, image: &ClusterImage, changes: &ImageChanges) {
         self.image = image.clone();
@@ -68,7 +68,7 @@ impl Groups {
     }
 }
 
-impl Coordinator for Groups {
+impl Coordinator for GroupShardState {
     type Shard = GroupShard;
     type Shared = Shared;
     const TYPE: CoordinatorType = CoordinatorType::Group;

@@ -1,9 +1,9 @@
 //! Routing transaction markers from the coordinators to the partition leaders.
 
 use super::PendingReply;
-use super::groups::Groups;
+use super::groups::GroupShardState;
 use super::runtime::{Coordinator as _, CoordinatorContext, CoordinatorRuntime};
-use super::transactions::Transactions;
+use super::transactions::TransactionShardState;
 use crate::peers::{MarkerResult, MarkerSource, TransactionChannels};
 use crate::storage::Priority;
 use crate::tasks::Spawner;
@@ -18,21 +18,21 @@ use std::time::Duration;
 use tokio::time::sleep;
 use tracing::error;
 
-/// The delay before a failed marker is reported. The coordinator retries immediately, and without
-/// the delay the metadata might still have the same leader.
+/// The delay before a failed marker is reported to the coordinator, which retries immediately.
+/// Without the delay the metadata might still have the same leader.
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
 const MARKER_WRITTEN: MarkOutcome = MarkOutcome::Answered(ErrorCode::None);
 
 /// A weak reference to the transaction coordinator that has sent a marker.
 #[derive(Clone, Debug, Default)]
-pub(super) struct CoordinatorRef(Weak<CoordinatorContext<Transactions>>);
+pub(super) struct CoordinatorRef(Weak<CoordinatorContext<TransactionShardState>>);
 
 /// Routes markers to their partition leaders. Kafka: `TransactionMarkerChannelManager`.
 #[derive(Debug)]
 pub(super) struct MarkerRouter {
     pub(super) cache: Arc<MetadataCache>,
-    pub(super) groups: Arc<CoordinatorRuntime<Groups>>,
+    pub(super) groups: Arc<CoordinatorRuntime<GroupShardState>>,
     pub(super) channels: Arc<TransactionChannels<CoordinatorRef>>,
     pub(super) spawner: Spawner,
 }
@@ -43,7 +43,7 @@ impl MarkerRouter {
     /// returns its new outputs.
     pub(super) fn send(
         &self,
-        context: &Arc<CoordinatorContext<Transactions>>,
+        context: &Arc<CoordinatorContext<TransactionShardState>>,
         outputs: Vec<TransactionOutput>,
     ) -> Vec<TransactionOutput> {
         let (topics, coordinator) = (self.cache.topics(), CoordinatorRef(Arc::downgrade(context)));
@@ -127,7 +127,7 @@ impl MarkerSource for CoordinatorRef {
 }
 
 fn report(
-    context: &CoordinatorContext<Transactions>,
+    context: &CoordinatorContext<TransactionShardState>,
     results: &[MarkerResult],
 ) -> Vec<TransactionOutput> {
     context.poll_after(Priority::Cleanup, |transactions| {

@@ -1,5 +1,5 @@
-//! Imports the transaction journal of version 0.1.0, which had no `__transaction_state`, into that
-//! topic.
+//! Imports the transaction journal (a file) of version 0.1.0 of this broker into
+//! `__transaction_state`, which that version did not have.
 //!
 //! The transactions are served only when all of them are in the log and the journal is deleted. If
 //! the broker is killed before that, it re-imports them at the next start: the last record of a

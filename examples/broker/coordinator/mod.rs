@@ -1,19 +1,18 @@
 //! The group and transaction coordinators: one for each partition of `__consumer_offsets` and
 //! `__transaction_state` that this broker leads.
 //!
-//! The crate has the coordinator logic, and turns requests into [`Call`]s. This module adds locks,
-//! tasks and waiting:
+//! `kafka_coordination` has the coordinator logic, and turns requests into [`Call`]s. This module
+//! adds locks, tasks and waiting:
 //!
 //! - [`runtime`] elects, loads, polls and resigns both types of coordinator;
 //! - [`groups`] and [`transactions`] supply the environment and execute the outputs of each type;
-//! - [`markers`] sends transaction markers to partition leaders, and [`admission`] sends
+//! - [`markers`] sends transaction markers to partition leaders, and [`verification`] sends
 //!   `AddPartitionsToTxn` to transaction coordinators, on this broker or another;
 //! - [`configs`] has the coordinators' static configs, and [`regexes`] resolves regex
 //!   subscriptions;
 //! - [`plugin`] stores the topology descriptions of streams groups;
-//! - [`migration`] imports the transactions that version 0.1.0 has stored.
+//! - [`migration`] imports the transactions that version 0.1.0 of this broker has stored.
 
-mod admission;
 mod configs;
 mod groups;
 mod markers;
@@ -22,6 +21,7 @@ mod plugin;
 mod regexes;
 mod runtime;
 mod transactions;
+mod verification;
 
 use crate::args::Args;
 use crate::memory::Limits;
@@ -31,7 +31,7 @@ use crate::producer_ids::ProducerIds;
 use crate::storage::{Priority, Store};
 use crate::tasks::Spawner;
 use crate::topics::{MetadataCache, Topics};
-use groups::Groups;
+use groups::GroupShardState;
 use kafka_coordination::group::GroupStats;
 use kafka_coordination::metadata::{ClusterImage, CoordinatorType, ImageChanges, ImageUpdate};
 use kafka_coordination::wire::dispatch::{AdmissionCall, Call, Exchange, Reply};
@@ -45,7 +45,7 @@ use std::error::Error;
 use std::io;
 use std::sync::Arc;
 use tokio::sync::oneshot::Receiver;
-use transactions::Transactions;
+use transactions::TransactionShardState;
 
 /// The subdirectory of the data directory in which the plugin stores topology descriptions.
 const TOPOLOGY_DESCRIPTIONS_DIR: &str = "topology-descriptions";
@@ -53,8 +53,8 @@ const TOPOLOGY_DESCRIPTIONS_DIR: &str = "topology-descriptions";
 /// The coordinators of this broker.
 #[derive(Debug)]
 pub(crate) struct Coordinators {
-    groups: Arc<CoordinatorRuntime<Groups>>,
-    transactions: Arc<CoordinatorRuntime<Transactions>>,
+    groups: Arc<CoordinatorRuntime<GroupShardState>>,
+    transactions: Arc<CoordinatorRuntime<TransactionShardState>>,
     channels: Arc<TransactionChannels<markers::CoordinatorRef>>,
     cache: Arc<MetadataCache>,
     producer_ids: Arc<ProducerIds>,
@@ -184,14 +184,16 @@ impl Coordinators {
     /// The number of transactional ids, and the number of ongoing or completing transactions.
     pub(crate) fn transaction_counts(&self) -> (usize, usize) {
         let all = self.transactions.all();
-        let stats = all.iter().filter_map(|context| context.inspect(Transactions::stats));
+        let stats = all.iter().filter_map(|context| context.inspect(TransactionShardState::stats));
         stats.fold((0, 0), |(ids, open), it| (ids + it.ids, open + it.ongoing + it.completing))
     }
 
     /// The counters that the broker reports, summed over the group coordinators.
     pub(crate) fn group_stats(&self) -> GroupStats {
         let mut sum = GroupStats::default();
-        for stats in self.groups.all().iter().filter_map(|context| context.inspect(Groups::stats)) {
+        for stats in
+            self.groups.all().iter().filter_map(|context| context.inspect(GroupShardState::stats))
+        {
             sum.groups += stats.groups;
             sum.members += stats.members;
             sum.offsets += stats.offsets;
@@ -211,9 +213,10 @@ impl Coordinators {
             for (id, started) in started {
                 let reply = match started {
                     StartedCall::Local(pending) => pending.reply().await,
-                    StartedCall::Admission(call) => {
-                        let mut codes =
-                            self.admit(call.transactional_id(), &[call.admission()]).await;
+                    StartedCall::Verification(call) => {
+                        let mut codes = self
+                            .verify_partitions(call.transactional_id(), &[call.admission()])
+                            .await;
                         call.finish(codes.pop().unwrap_or(ErrorCode::NetworkException))
                     }
                 };
@@ -224,7 +227,7 @@ impl Coordinators {
 
     fn start(&self, call: Call, priority: Priority) -> StartedCall {
         StartedCall::Local(match call {
-            Call::Admission(call) => return StartedCall::Admission(call),
+            Call::Admission(call) => return StartedCall::Verification(call),
             Call::Transaction(call) => self
                 .transactions
                 .start(call, priority)
@@ -242,7 +245,7 @@ impl Coordinators {
 enum StartedCall {
     Local(PendingReply),
     /// An `AddPartitionsToTxn` call, whose transaction coordinator may be on another broker.
-    Admission(AdmissionCall),
+    Verification(AdmissionCall),
 }
 
 /// The reply to a call on this broker, which may not be ready yet.
@@ -257,7 +260,7 @@ impl PendingReply {
     /// Starts a call to a group coordinator or to a partition. A transaction marker can go to
     /// either.
     fn start(
-        groups: &CoordinatorRuntime<Groups>,
+        groups: &CoordinatorRuntime<GroupShardState>,
         topics: &Topics,
         call: Call,
         priority: Priority,

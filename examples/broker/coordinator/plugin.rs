@@ -222,11 +222,13 @@ mod tests {
 
     #[test]
     fn descriptions_survive_a_restart_and_a_corrupt_file_is_skipped() {
-        let scratch = Directory::new("plugin").unwrap();
-        let directory = scratch.path().join("descriptions");
+        let temp_directory = Directory::new("plugin").unwrap();
+        let directory = temp_directory.path().join("descriptions");
         let open = || Plugin::open(Some(directory.clone()), None).unwrap();
-        let (plugin, long) = (open(), "../".repeat(5_000));
-        for (group_id, bytes) in [("damaged", 1), (&long, 2), (&long, 3), ("deleted", 4)] {
+        let (plugin, long_group_id) = (open(), "../".repeat(5_000));
+        for (group_id, bytes) in
+            [("damaged", 1), (&long_group_id, 2), (&long_group_id, 3), ("deleted", 4)]
+        {
             assert_eq!(plugin.set(group_id, epoch(1), &description(bytes)), Ending::Done);
         }
         assert_eq!(
@@ -240,7 +242,8 @@ mod tests {
 
         let plugin = open();
         assert_eq!(plugin.set("later", epoch(1), &description(5)), Ending::Done);
-        let found = ["damaged", &long, "deleted", "later"].map(|it| open().get(it, epoch(1)));
+        let found =
+            ["damaged", &long_group_id, "deleted", "later"].map(|it| open().get(it, epoch(1)));
         assert_eq!(found, [None, Some(description(3)), None, Some(description(5))]);
         assert_eq!(plugin.get("later", epoch(2)), None);
         assert_eq!(disk::names(&directory).unwrap().len(), 3);

@@ -1,5 +1,5 @@
 //! Resolves the regular expressions that members subscribe to. The coordinator requests a
-//! resolution, and the broker matches the expressions against the topic names without holding the
+//! resolution, and the broker matches the regexes against the topic names without holding the
 //! coordinator's lock.
 
 use crate::console::RateLimitedWarning;
@@ -72,12 +72,12 @@ fn match_names<'a>(regexes: &[Box<str>], names: &[&'a str]) -> Result<Vec<Vec<&'
 mod tests {
     use super::match_names;
 
-    fn numbered(count: usize, regex: fn(usize) -> String) -> Vec<Box<str>> {
+    fn numbered_strings(count: usize, regex: fn(usize) -> String) -> Vec<Box<str>> {
         (0..count).map(|number| regex(number).into()).collect()
     }
 
     #[test]
-    fn an_expression_is_tried_on_every_name_that_it_could_match() {
+    fn a_regex_is_tried_on_every_name_that_it_could_match() {
         let names = ["a", "ab", "abc", "b", "bab"];
         for (regex, expected) in [
             ("ab.*", &["ab", "abc"][..]),
@@ -93,12 +93,14 @@ mod tests {
     }
 
     #[test]
-    fn only_expressions_without_a_prefix_reach_the_limit() {
-        let names = numbered(10_000, |number| format!("topic-{number:05}"));
+    fn only_regexes_without_a_prefix_reach_the_limit() {
+        let names = numbered_strings(10_000, |number| format!("topic-{number:05}"));
         let names: Vec<&str> = names.iter().map(|name| &**name).collect();
-        let one_each = match_names(&numbered(1_100, |number| format!("topic-{number:05}")), &names);
+        let one_each =
+            match_names(&numbered_strings(1_100, |number| format!("topic-{number:05}")), &names);
         assert!(one_each.unwrap().iter().eq(names[..1_100].chunks(1)));
-        let unanchored = match_names(&numbered(1_100, |number| format!(".*{number}")), &names);
+        let unanchored =
+            match_names(&numbered_strings(1_100, |number| format!(".*{number}")), &names);
         assert_eq!(unanchored, Err(11_000_000));
     }
 }

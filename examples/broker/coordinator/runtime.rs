@@ -56,7 +56,8 @@ pub(super) trait Coordinator: Debug + Send + Sized + 'static {
     /// Runs before each request or timeout, for example to fetch a producer id.
     fn prepare(&mut self) {}
 
-    /// Executes the shard's next plugin call, under the lock. Returns whether there was one.
+    /// Executes the shard's next call to the topology description plugin, under the lock. Returns
+    /// whether there was a call.
     fn call_plugin(
         _shared: &Self::Shared,
         _shard: &mut Self::Shard,
@@ -186,7 +187,8 @@ impl<C: Coordinator> CoordinatorRuntime<C> {
             .map_err(|error| error.code())
     }
 
-    /// Passes a call to the coordinator of its partition. The resulting writes have `priority`.
+    /// Passes a call to the coordinator of its partition. `priority` decides whether the resulting
+    /// writes are accepted when storage is full.
     pub(super) fn start(
         &self,
         call: ShardCall<C::Shard>,

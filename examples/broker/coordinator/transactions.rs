@@ -27,7 +27,7 @@ pub(super) struct Shared {
 
 /// The transaction coordinator of one partition of `__transaction_state`.
 #[derive(Debug)]
-pub(super) struct Transactions {
+pub(super) struct TransactionShardState {
     shard: TransactionShard,
     /// The cluster's finalized level of `transaction.version`.
     pub(super) version: TransactionVersion,
@@ -37,7 +37,7 @@ pub(super) struct Transactions {
     clock: SystemClock,
 }
 
-impl Transactions {
+impl TransactionShardState {
     pub(super) fn stats(&mut self) -> TransactionStats {
         self.shard.coordinator().stats()
     }
@@ -48,7 +48,7 @@ impl Transactions {
     }
 }
 
-impl Coordinator for Transactions {
+impl Coordinator for TransactionShardState {
     type Shard = TransactionShard;
     type Shared = Shared;
     const TYPE: CoordinatorType = CoordinatorType::Transaction;

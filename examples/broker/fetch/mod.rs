@@ -37,7 +37,7 @@ use kafka_coordination::wire::fetch::{FetchSender, with_request};
 use kafka_coordination::{ErrorCode, TopicName};
 use kafka_protocol::messages::{FetchRequest, FetchResponse};
 use purgatory::DelayedFetch;
-use read::{PartitionToRead, ReadPass, Reader};
+use read::{FetchReader, PartitionToRead, ReadPass};
 use std::hash::BuildHasher;
 use std::sync::Arc;
 use std::time::Duration;
@@ -80,8 +80,8 @@ struct ReadPlan {
 
 impl ReadPlan {
     /// The caller must get `topics` while the cache is locked. A metadata update publishes the
-    /// topics first and marks the changed partitions afterwards, so a plan that has consumed a
-    /// mark must see the new topics.
+    /// topics first and marks partitions as changed afterwards, so a plan that includes such a
+    /// partition must see the new topics.
     fn new(cache: &mut FetchCache, context: &FetchContext, topics: Arc<Topics>) -> Self {
         Self { topics, to_read: cache.visit(context).map(PartitionToRead::from).collect() }
     }
@@ -103,7 +103,7 @@ impl FetchHandler<'_> {
         self.inject_fault(&peer.client, version, &mut request);
         let max_wait = Duration::from_millis(request.max_wait_ms.max(0).unsigned_abs().into());
         let deadline = Instant::now() + max_wait;
-        let mut reader = Reader::new(&request, version);
+        let mut reader = FetchReader::new(&request, version);
         let principal =
             self.sessions().principal_hasher.hash_one((peer.remote_address.ip(), client_id));
         let sender = FetchSender { profile: reader.origin.profile(), principal };
@@ -150,7 +150,7 @@ impl FetchHandler<'_> {
         &self,
         context: &FetchContext,
         mut plan: ReadPlan,
-        reader: &mut Reader,
+        reader: &mut FetchReader,
         deadline: Instant,
     ) -> (ReadPass, Reservation) {
         let mut waiter: Option<DelayedFetch<'_>> = None;

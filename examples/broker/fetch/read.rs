@@ -61,7 +61,7 @@ pub(super) struct ReadPass {
 
 /// Reads the partitions of one `Fetch` request.
 #[derive(Debug)]
-pub(super) struct Reader {
+pub(super) struct FetchReader {
     pub(super) origin: FetchOrigin,
     version: i16,
     is_follower: bool,
@@ -73,7 +73,7 @@ fn at_least_zero(bytes: i32) -> usize {
     usize::try_from(bytes).unwrap_or(0)
 }
 
-impl Reader {
+impl FetchReader {
     pub(super) fn new(request: &FetchRequest, version: i16) -> Self {
         Self {
             origin: fetch_origin(request, version),

@@ -47,7 +47,7 @@ impl Sessions {
         lock(&self.cache).stats()
     }
 
-    /// Marks a changed partition in the sessions, and wakes the fetches that wait for it.
+    /// Marks a partition as changed in its sessions, and wakes the fetches that wait for it.
     pub(crate) fn partition_changed(&self, change: &PartitionChange) {
         self.purgatory.wake_partition(&change.topic, change.id.partition);
         change.mark(&mut lock(&self.cache), |marked| self.purgatory.wake_session(marked));

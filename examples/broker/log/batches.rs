@@ -54,7 +54,7 @@ pub(super) struct Batches {
 
 /// Whole batches read from a log.
 #[derive(Debug, Default)]
-pub(crate) struct Slice {
+pub(crate) struct LogSlice {
     /// The batches, in chunks that are shared with the log.
     pub(crate) chunks: Vec<Bytes>,
     pub(crate) size: usize,
@@ -283,7 +283,7 @@ impl Batches {
         until: i64,
         max_bytes: usize,
         min_one_batch: bool,
-    ) -> Slice {
+    ) -> LogSlice {
         let first = self.index_of(offset);
         let readable = self.index_of(until).max(first);
         let limit = self.position(first).saturating_add(max_bytes);
@@ -294,12 +294,12 @@ impl Batches {
         };
         let minimum = if min_one_batch { first + 1 } else { first };
         let last = within_limit.max(minimum).min(readable);
-        // A reader keeps a chunk alive after the log has dropped it, so a part that is less than
+        // A reader keeps a chunk alive after the log has dropped it, so a slice that is less than
         // half of its chunk is copied.
         let copy_if_small = |(chunk, part): (&Chunk, Bytes)| {
             if part.len() < chunk.bytes.len() / 2 { Bytes::copy_from_slice(&part) } else { part }
         };
-        Slice {
+        LogSlice {
             chunks: self
                 .chunks(self.position(first), self.position(last))
                 .map(copy_if_small)
@@ -367,7 +367,7 @@ impl Batches {
         self.index.get(index).map_or(self.end_offset, |batch| batch.end_offset)
     }
 
-    /// The bytes between two byte positions, as one part per chunk, each paired with that chunk.
+    /// The bytes between two byte positions, as one slice per chunk, each paired with that chunk.
     fn chunks(&self, from: usize, until: usize) -> impl Iterator<Item = (&Chunk, Bytes)> {
         let first = self.chunks.partition_point(|chunk| chunk.position + chunk.bytes.len() <= from);
         let chunks = self.chunks.range(first..).take_while(move |it| it.position.max(from) < until);

@@ -18,12 +18,12 @@ pub(crate) struct LogConfig {
     /// `segment.ms`.
     pub(crate) segment_ms: i64,
     /// `Some` if `cleanup.policy` has `compact`.
-    pub(crate) compaction: Option<Compaction>,
+    pub(crate) compaction: Option<CompactionConfig>,
 }
 
 /// The configs of a compacted log.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Compaction {
+pub(crate) struct CompactionConfig {
     /// `min.cleanable.dirty.ratio`.
     pub(crate) min_dirty_ratio: f64,
     /// `min.compaction.lag.ms`.
@@ -42,7 +42,7 @@ pub(crate) struct LogContext {
     pub(crate) producers: ProducerConfig,
     /// Whether the broker has registered after an unclean shutdown, so that the controller knows
     /// that the files may not have been flushed.
-    pub(crate) is_unclean: bool,
+    pub(crate) had_unclean_shutdown: bool,
 }
 
 impl Default for LogConfig {

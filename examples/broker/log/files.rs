@@ -6,7 +6,7 @@
 //! written by earlier versions lack the marker files.
 
 use super::replacement::{self, CLEANED};
-use crate::storage::disk::{self, DISK_BLOCK_BYTES, TEMP_EXTENSION, damaged, with_path};
+use crate::storage::disk::{self, DISK_BLOCK_BYTES, TEMP_EXTENSION, corrupt_file_error, with_path};
 use crate::storage::{Priority, Reserve};
 use kafka_coordination::producer::{snapshot_file_name, snapshot_offset};
 use std::collections::BTreeMap;
@@ -16,9 +16,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 /// The extensions of files that are named by an offset.
-pub(super) const LOG: &str = "log";
-pub(super) const INDEX: &str = "txnindex";
-const EXISTS: &str = "exists";
+pub(super) const LOG_EXTENSION: &str = "log";
+pub(super) const TXN_INDEX_EXTENSION: &str = "txnindex";
+const EXISTS_EXTENSION: &str = "exists";
 /// An extension too, and the name of the file that has the log start offset after `DeleteRecords`.
 const START: &str = "start";
 
@@ -49,17 +49,18 @@ impl Files {
     /// segments may be missing. Changes nothing.
     pub(super) fn list(&self, may_lose_tail: bool) -> io::Result<FileListing> {
         let names = self.names()?;
-        let mut segments: BTreeMap<_, _> =
-            offsets(&names, LOG).map(|base| (base, self.path(base, LOG))).collect();
+        let mut segments: BTreeMap<_, _> = offsets(&names, LOG_EXTENSION)
+            .map(|base| (base, self.path(base, LOG_EXTENSION)))
+            .collect();
         let is_tail = |base| may_lose_tail && segments.range(base..).next().is_none();
         let is_missing = |base: &i64| !segments.contains_key(base) && !is_tail(*base);
-        if let Some(missing) = offsets(&names, EXISTS).find(is_missing) {
-            let marker = self.path(missing, EXISTS);
+        if let Some(missing) = offsets(&names, EXISTS_EXTENSION).find(is_missing) {
+            let marker = self.path(missing, EXISTS_EXTENSION);
             let reason = format!("the segment is missing, though {} is there", marker.display());
-            return Err(damaged(&self.path(missing, LOG), reason));
+            return Err(corrupt_file_error(&self.path(missing, LOG_EXTENSION), reason));
         }
         if names.iter().any(|name| name == CLEANED) {
-            replacement::preview(self, &mut segments)?;
+            replacement::apply_to_listing(self, &mut segments)?;
         }
         let snapshots = names.iter().filter_map(|name| snapshot_offset(name)).collect();
         Ok(FileListing { segments, snapshots, start: self.read_start(&names)? })
@@ -91,11 +92,11 @@ impl Files {
             names.iter().filter(|name| name.rsplit('.').next() == Some(TEMP_EXTENSION));
         unfinished.try_for_each(|name| disk::remove(&self.path_of(name)))?;
         let is_known = |base: &i64| segments.binary_search(base).is_ok();
-        for extension in [INDEX, EXISTS] {
+        for extension in [TXN_INDEX_EXTENSION, EXISTS_EXTENSION] {
             let mut stray = offsets(&names, extension).filter(|base| !is_known(base));
             stray.try_for_each(|base| disk::remove(&self.path(base, extension)))?;
         }
-        if offsets(&names, EXISTS).filter(is_known).count() < segments.len() {
+        if offsets(&names, EXISTS_EXTENSION).filter(is_known).count() < segments.len() {
             for base in segments {
                 self.mark_existing(*base);
             }
@@ -108,7 +109,7 @@ impl Files {
         self.reserve.write(priority, 2 * DISK_BLOCK_BYTES, || {
             disk::mutate(|| fs::create_dir_all(&self.directory))
                 .map_err(with_path(&self.directory))?;
-            disk::touch(&self.path(segment, LOG))
+            disk::touch(&self.path(segment, LOG_EXTENSION))
         })?;
         self.mark_existing(segment);
         Ok(())
@@ -117,7 +118,7 @@ impl Files {
     /// Creates the `.exists` marker. Errors are ignored: the marker is optional, and startup
     /// retries.
     fn mark_existing(&self, segment: i64) {
-        let _ = disk::touch(&self.path(segment, EXISTS));
+        let _ = disk::touch(&self.path(segment, EXISTS_EXTENSION));
     }
 
     /// Appends a batch to a segment of `len` bytes. On error nothing is appended.
@@ -128,12 +129,12 @@ impl Files {
         batch: &[u8],
         priority: Priority,
     ) -> io::Result<()> {
-        let path = self.path(segment, LOG);
+        let path = self.path(segment, LOG_EXTENSION);
         self.reserve.write(priority, batch.len(), || disk::append(&path, len, batch))
     }
 
     pub(super) fn delete(&self, segment: i64) -> io::Result<()> {
-        [EXISTS, INDEX, LOG]
+        [EXISTS_EXTENSION, TXN_INDEX_EXTENSION, LOG_EXTENSION]
             .into_iter()
             .try_for_each(|kind| disk::remove(&self.path(segment, kind)))
     }
@@ -170,22 +171,28 @@ impl Files {
         let parse = |bytes: Vec<u8>| {
             let content = String::from_utf8_lossy(&bytes);
             let start = content.trim_start_matches('\u{feff}').trim().parse().ok();
-            start.filter(|start| *start >= 0).ok_or_else(|| damaged(&path, "this is no offset"))
+            start
+                .filter(|start| *start >= 0)
+                .ok_or_else(|| corrupt_file_error(&path, "this is no offset"))
         };
         let exists = names.iter().any(|name| name == START);
         let start = if exists { disk::read(&path)?.map(parse).transpose()? } else { None };
         let markers: Vec<_> = offsets(names, START).collect();
         match markers.iter().max() {
-            Some(expected) if !markers.contains(&start.unwrap_or(0)) => {
-                Err(damaged(&path, format_args!("missing or damaged: it should hold {expected}")))
-            }
+            Some(expected) if !markers.contains(&start.unwrap_or(0)) => Err(corrupt_file_error(
+                &path,
+                format_args!("missing or damaged: it should hold {expected}"),
+            )),
             _ => Ok(start),
         }
     }
 
     /// The error for a log start offset that is beyond the end of the log.
     pub(super) fn start_beyond_end_error(&self, end: i64) -> io::Error {
-        damaged(&self.path_of(START), format_args!("beyond the end of the log, offset {end}"))
+        corrupt_file_error(
+            &self.path_of(START),
+            format_args!("beyond the end of the log, offset {end}"),
+        )
     }
 
     /// Fsyncs the files and their parent directories.

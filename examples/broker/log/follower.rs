@@ -1,7 +1,7 @@
 //! The `LogStorage` through which `kafka_coordination` appends to a follower's log, truncates it,
 //! and rebuilds its producer state.
 
-use super::files::{INDEX, LOG};
+use super::files::{LOG_EXTENSION, TXN_INDEX_EXTENSION};
 use super::recovery::quarantine;
 use super::space::storage_error;
 use super::{LocalLog, Log, RecoveryStats, replacement};
@@ -15,8 +15,8 @@ use kafka_coordination::producer::{RecordBatch, Snapshot};
 use kafka_coordination::{ErrorCode, Timestamp};
 use std::io;
 
-/// A [`LocalLog`] borrowed for one call into the crate.
-pub(super) struct Storage<'a> {
+/// A [`LocalLog`] borrowed for one call into `kafka_coordination`.
+pub(super) struct LocalLogStorage<'a> {
     local: &'a mut LocalLog,
     /// The transaction index, for the `Checkpoint` that is loaded at startup. Otherwise empty.
     aborted: Vec<AbortedTransaction>,
@@ -29,7 +29,7 @@ pub(super) struct Storage<'a> {
 }
 
 impl Log {
-    /// Executes the crate's decision to append fetched batches or to truncate.
+    /// Appends fetched batches or truncates, as `kafka_coordination` has decided in `update`.
     pub(crate) fn update(
         &mut self,
         update: FollowerUpdate<'_>,
@@ -39,7 +39,10 @@ impl Log {
         self.limit_producers();
         let Self { state, local } = self;
         let is_truncation = matches!(update.operation(), LogOperation::Truncate { .. });
-        let mut storage = Storage { leader_high_watermark, ..Storage::new(local, Vec::new(), now) };
+        let mut storage = LocalLogStorage {
+            leader_high_watermark,
+            ..LocalLogStorage::new(local, Vec::new(), now)
+        };
         let updated = state.update(update, &mut storage, now);
         if is_truncation {
             local.rewrite_active_index(state);
@@ -50,7 +53,7 @@ impl Log {
     }
 }
 
-impl<'a> Storage<'a> {
+impl<'a> LocalLogStorage<'a> {
     pub(super) const fn new(
         local: &'a mut LocalLog,
         aborted: Vec<AbortedTransaction>,
@@ -77,7 +80,7 @@ impl<'a> Storage<'a> {
     }
 }
 
-impl LogStorage for Storage<'_> {
+impl LogStorage for LocalLogStorage<'_> {
     fn append(&mut self, batch: &RecordBatch<'_>, log: &PartitionLog) -> Result<(), ErrorCode> {
         let (size, header) = (batch.bytes().len(), batch.header());
         self.local.check_follower_space(size, header, self.leader_high_watermark, log)?;
@@ -96,7 +99,7 @@ impl LogStorage for Storage<'_> {
 
     fn checkpoint(&mut self, at_most: i64) -> Option<Checkpoint> {
         let files = self.local.files.clone()?;
-        // The crate calls again only if it could not load the previous snapshot.
+        // `PartitionLog` calls again only if it could not load the previous snapshot.
         if let Some(offset) = self.loaded_snapshot_offset.take() {
             self.local.snapshots.remove(&offset);
             let _ = quarantine(&files.snapshot(offset), "its producers are inconsistent");
@@ -148,8 +151,8 @@ impl LocalLog {
         let removed = self.batches.size_within(end..i64::MAX) as u64;
         let len = self.segments.active_bytes().saturating_sub(removed);
         if let Some(files) = &self.files {
-            disk::remove(&files.path(segment, INDEX))?;
-            disk::truncate(&files.path(segment, LOG), len)?;
+            disk::remove(&files.path(segment, TXN_INDEX_EXTENSION))?;
+            disk::truncate(&files.path(segment, LOG_EXTENSION), len)?;
         }
         self.batches.truncate(end);
         self.segments.set_active_bytes(len);

@@ -2,7 +2,7 @@
 //! index from the batches.
 
 use super::LocalLog;
-use super::files::INDEX;
+use super::files::TXN_INDEX_EXTENSION;
 use crate::storage::disk;
 use bytes::BufMut;
 use kafka_coordination::broker::{AbortedTransaction, PartitionLog};
@@ -32,7 +32,11 @@ impl LocalLog {
         let len = self.segments.increment_aborted() * ENTRY_BYTES;
         if let (Some(files), Some(segment)) = (&self.files, self.segments.last()) {
             // After a failure the file stays incomplete until recovery rebuilds it.
-            let _ = disk::append(&files.path(segment, INDEX), len as u64, &encode([aborted]));
+            let _ = disk::append(
+                &files.path(segment, TXN_INDEX_EXTENSION),
+                len as u64,
+                &encode([aborted]),
+            );
         }
     }
 
@@ -41,7 +45,9 @@ impl LocalLog {
         let Some(segment) = self.segments.last() else { return };
         let entries = state.transaction_index(segment..i64::MAX);
         self.segments.set_aborted(entries.len());
-        if let Some(path) = self.files.as_ref().map(|files| files.path(segment, INDEX)) {
+        if let Some(path) =
+            self.files.as_ref().map(|files| files.path(segment, TXN_INDEX_EXTENSION))
+        {
             let _rebuilt_by_recovery = match entries.len() {
                 0 => disk::remove(&path),
                 _ => disk::replace(&path, &encode(entries)),

@@ -4,7 +4,7 @@ use super::batches::Batches;
 use super::epochs::EpochCheckpoint;
 use super::files::Files;
 use super::segments::Segments;
-use super::space::{Backlog, Usage, storage_error};
+use super::space::{DirtyAppends, ResourceUsage, storage_error};
 use super::{LogConfig, LogContext, LogResources, replacement};
 use crate::storage::Priority;
 use bytes::Bytes;
@@ -22,8 +22,8 @@ pub(super) struct LocalLog {
     pub(super) segments: Segments,
     pub(super) config: LogConfig,
     pub(super) resources: Arc<LogResources>,
-    pub(super) usage: Usage,
-    pub(super) backlog: Backlog,
+    pub(super) usage: ResourceUsage,
+    pub(super) dirty_appends: DirtyAppends,
     pub(super) files: Option<Files>,
     pub(super) epochs: EpochCheckpoint,
     /// The persisted log start offset: records below it are deleted or skipped by recovery.
@@ -50,8 +50,8 @@ impl LocalLog {
             segments: Segments::default(),
             config: context.config.clone(),
             resources: Arc::clone(&context.resources),
-            usage: Usage::of(&context.resources),
-            backlog: Backlog::default(),
+            usage: ResourceUsage::of(&context.resources),
+            dirty_appends: DirtyAppends::default(),
             files: None,
             epochs: EpochCheckpoint::default(),
             stored_start: start_offset,
@@ -95,14 +95,15 @@ impl LocalLog {
         self.check_space(bytes.len(), priority, state)?;
         self.write(&bytes, header, state, priority, now).map_err(|error| storage_error(&error))?;
         self.segments.record_append(bytes.len(), now);
-        self.backlog.add(bytes.len(), priority);
+        self.dirty_appends.add(bytes.len(), priority);
         self.unindexed_marker = header.is_control.then_some(header.base_offset);
         self.batches_since_snapshot += 1;
         self.batches.push(bytes, header);
         Ok(())
     }
 
-    /// Returns the priority of a marker or of a coordinator's tombstones; `None` for other batches.
+    /// Returns the priority with which a marker or a coordinator's tombstones may use reserved
+    /// space when storage is full; `None` for other batches.
     fn priority(
         &self,
         bytes: &[u8],
@@ -112,7 +113,7 @@ impl LocalLog {
         if header.is_control {
             let producer = state.producers().producer(header.producer_id);
             let is_open = producer.and_then(ProducerEntry::current_transaction).is_some();
-            return Some(if is_open { Priority::Cleanup } else { Priority::Fence });
+            return Some(if is_open { Priority::Cleanup } else { Priority::FencingMarker });
         }
         if !self.resources.is_internal {
             return None;

@@ -103,7 +103,7 @@ impl LogManager {
         topic: &TopicName,
         config: &LogConfig,
         high_watermarks: &BTreeMap<TopicPartition, i64>,
-        is_unclean: bool,
+        had_unclean_shutdown: bool,
     ) -> io::Result<UnopenedLog> {
         let resources = Arc::clone(match topic.as_str() {
             OFFSETS_TOPIC => &self.group_resources,
@@ -114,13 +114,14 @@ impl LogManager {
             config: config.clone(),
             resources,
             producers: self.producers.clone(),
-            is_unclean,
+            had_unclean_shutdown,
         };
         let partition = TopicPartition::new(topic.clone(), id.partition);
         let Some(store) = &self.store else { return Ok(UnopenedLog::InMemory(partition, context)) };
         // On a single node every stored record is committed.
-        let unknown = if self.client_resources.is_replicated { 0 } else { i64::MAX };
-        let high_watermark = high_watermarks.get(&partition).copied().unwrap_or(unknown);
+        let default_high_watermark = if self.client_resources.is_replicated { 0 } else { i64::MAX };
+        let high_watermark =
+            high_watermarks.get(&partition).copied().unwrap_or(default_high_watermark);
         let directory = store.log_directory(id);
         match Log::verify(partition, &context, directory.clone(), high_watermark) {
             Ok(verified) => Ok(UnopenedLog::InFiles(Box::new(verified))),

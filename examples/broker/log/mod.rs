@@ -1,8 +1,8 @@
-//! A partition's log: the crate's [`PartitionLog`], which validates appends and tracks offsets, and
-//! a [`LocalLog`], which stores whole record batches. All batches are in memory. With `--data-dir`
-//! they are also in files, from which [`recovery`] reopens the log.
+//! A partition's log: the [`PartitionLog`] of `kafka_coordination`, which validates appends and
+//! tracks offsets, and a [`LocalLog`], which stores whole record batches. All batches are in
+//! memory. With `--data-dir` they are also in files, from which [`recovery`] reopens the log.
 //!
-//! [`local`] appends batches. [`follower`] implements the crate's `LogStorage`, through which a
+//! [`local`] appends batches. [`follower`] implements the `LogStorage` trait, through which a
 //! follower's log is appended to and truncated. [`retention`] and [`compaction`] remove records,
 //! and [`space`] rejects batches that do not fit in memory or on disk.
 
@@ -25,9 +25,9 @@ mod space;
 #[cfg(test)]
 pub(crate) mod tests;
 
-pub(crate) use batches::Slice;
+pub(crate) use batches::LogSlice;
 pub(crate) use compaction::{compact, reclaim};
-pub(crate) use config::{Compaction, LogConfig, LogContext};
+pub(crate) use config::{CompactionConfig, LogConfig, LogContext};
 pub(crate) use manager::{LogManager, UnopenedLog};
 pub(crate) use recovery::{RecoveryStats, VerifiedLog};
 pub(crate) use space::LogResources;
@@ -89,7 +89,12 @@ impl Log {
 
     /// Reads whole batches, from the batch that contains `offsets.start` to the last batch that
     /// ends within `offsets`. With `min_one_batch` the first batch may exceed `max_bytes`.
-    pub(crate) fn read(&self, offsets: Range<i64>, max_bytes: usize, min_one_batch: bool) -> Slice {
+    pub(crate) fn read(
+        &self,
+        offsets: Range<i64>,
+        max_bytes: usize,
+        min_one_batch: bool,
+    ) -> LogSlice {
         self.local.batches.read(offsets.start, offsets.end, max_bytes, min_one_batch)
     }
 

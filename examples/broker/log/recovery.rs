@@ -1,7 +1,7 @@
 //! Log recovery: opening a log from its files, also after a crash.
 //!
 //! 1. [`Log::verify`] reads all batches and changes no file. Only a torn write at the end of a
-//!    segment is tolerated. Any other damage is an error that names the file.
+//!    segment is tolerated. Any other corruption is an error that names the file.
 //! 2. [`VerifiedLog::recover`] removes the torn write, and rebuilds what is derived from the
 //!    batches: the transaction indexes, the leader epochs and the producers.
 //!
@@ -12,12 +12,12 @@
 //! empty or zeroed files before it reads them.
 
 use super::epochs::EpochCheckpoint;
-use super::files::{FileListing, Files, INDEX, LOG};
-use super::follower::Storage;
+use super::files::{FileListing, Files, LOG_EXTENSION, TXN_INDEX_EXTENSION};
+use super::follower::LocalLogStorage;
 use super::{LocalLog, Log, LogContext, index};
 use crate::records::batch_fields;
 use crate::storage::Priority;
-use crate::storage::disk::{self, damaged, with_path, with_suffix};
+use crate::storage::disk::{self, corrupt_file_error, with_path, with_suffix};
 use crate::torn_write;
 use kafka_coordination::broker::{AbortedTransaction, PartitionLog};
 use kafka_coordination::producer::{RecordBatch, RecordBatchError, Snapshot};
@@ -60,8 +60,8 @@ pub(crate) struct VerifiedLog {
     /// The segments after the first missing record.
     segments_after_loss: Vec<i64>,
     /// Whether all records from offset 0 are present, so that they determine the indexes exactly.
-    is_complete: bool,
-    is_unclean: bool,
+    has_all_records: bool,
+    had_unclean_shutdown: bool,
 }
 
 /// The end of a segment, from its first invalid batch on.
@@ -71,7 +71,7 @@ struct InvalidTail {
     position: u64,
     bytes: usize,
     /// `None` for a torn write.
-    damage: Option<io::Error>,
+    corruption: Option<io::Error>,
 }
 
 impl Log {
@@ -83,8 +83,9 @@ impl Log {
         high_watermark: i64,
     ) -> io::Result<VerifiedLog> {
         let files = Files::new(directory, Arc::clone(&context.resources.reserve));
-        let (is_replicated, is_unclean) = (context.resources.is_replicated, context.is_unclean);
-        if is_unclean {
+        let (is_replicated, had_unclean_shutdown) =
+            (context.resources.is_replicated, context.had_unclean_shutdown);
+        if had_unclean_shutdown {
             files.repair_unflushed()?;
         }
         let FileListing { segments, snapshots, start } = files.list(is_replicated)?;
@@ -105,8 +106,8 @@ impl Log {
             aborted: Vec::new(),
             invalid_tails: Vec::new(),
             segments_after_loss: Vec::new(),
-            is_complete: first == 0,
-            is_unclean,
+            has_all_records: first == 0,
+            had_unclean_shutdown,
         };
         let next = segments.keys().skip(1).copied().map(Some).chain([None]);
         for ((&base, path), next) in segments.iter().zip(next) {
@@ -153,16 +154,18 @@ impl VerifiedLog {
                 Ok(batch) => batch,
                 Err(invalid) => {
                     file.read_to_end(&mut bytes)?;
-                    let damage = match invalid {
+                    let corruption = match invalid {
                         InvalidBatch::Corrupt(_) if torn_write::is_torn(&bytes, end) => None,
-                        _ if self.is_unclean => Some(damaged_at(position, end, invalid)),
-                        _ => return Err(damaged_at(position, end, invalid)),
+                        _ if self.had_unclean_shutdown => {
+                            Some(corruption_error_at(position, end, invalid))
+                        }
+                        _ => return Err(corruption_error_at(position, end, invalid)),
                     };
                     self.invalid_tails.push(InvalidTail {
                         segment: base,
                         position,
                         bytes: bytes.len(),
-                        damage,
+                        corruption,
                     });
                     break;
                 }
@@ -171,10 +174,10 @@ impl VerifiedLog {
             if header.base_offset > end {
                 first_gap.get_or_insert((position, end));
             }
-            self.is_complete &= header.base_offset == end && header.count > 0;
+            self.has_all_records &= header.base_offset == end && header.count > 0;
             if header.is_transactional && header.producer_id >= 0 {
                 let replayed = transactions.replay(&batch, modified);
-                replayed.map_err(|error| damaged_at(position, end, error))?;
+                replayed.map_err(|error| corruption_error_at(position, end, error))?;
                 transactions.advance_high_watermark(transactions.end_offset());
             }
             if !local.resources.is_replicated && header.partition_leader_epoch != SINGLE_NODE_EPOCH
@@ -205,11 +208,11 @@ impl VerifiedLog {
         match (next, first_gap) {
             (Some(next), _) if next != end => {
                 let reason = format!("records are missing up to the next segment, at {next}");
-                Err(damaged_at(self.log.local.segments.active_bytes(), end, reason))
+                Err(corruption_error_at(self.log.local.segments.active_bytes(), end, reason))
             }
             // Compaction leaves gaps, but only in rolled segments, and a roll takes a snapshot.
             (None, Some((position, offset))) if !self.snapshots.contains(&end) => {
-                Err(damaged_at(position, offset, "the next batch has a later offset"))
+                Err(corruption_error_at(position, offset, "the next batch has a later offset"))
             }
             _ => Ok(()),
         }
@@ -221,7 +224,10 @@ impl VerifiedLog {
             return Err(self.files.start_beyond_end_error(local.end()));
         }
         if let (None, Some(offset)) = (local.segments.last(), self.snapshots.first()) {
-            return Err(damaged(&self.files.snapshot(*offset), "all segments are missing"));
+            return Err(corrupt_file_error(
+                &self.files.snapshot(*offset),
+                "all segments are missing",
+            ));
         }
         Ok(())
     }
@@ -240,7 +246,7 @@ impl VerifiedLog {
             local.truncate_fully(start, now)?;
         }
         let (start, end) = (local.start(), local.end());
-        (local.first_dirty_offset, local.backlog.bytes) = (start, local.batches.size());
+        (local.first_dirty_offset, local.dirty_appends.bytes) = (start, local.batches.size());
         local.epochs.trim(start, end);
         if end > 0 {
             // On failure the checkpoint is written before the next batch.
@@ -248,10 +254,10 @@ impl VerifiedLog {
         }
         local.delete_old_segments()?;
 
-        let mut storage = Storage::new(local, aborted, now);
+        let mut storage = LocalLogStorage::new(local, aborted, now);
         let replayed = log.state.recover(&mut storage, start, high_watermark.min(end), now);
         let recovered = RecoveryStats { truncated_bytes, ..storage.recovered() };
-        replayed.map_err(|error| log.damaged_at(start, error))?;
+        replayed.map_err(|error| log.corruption_error_at(start, error))?;
         // Stray snapshots are deleted only now: after a crash during a roll, a stray snapshot may
         // hold the only state of a producer whose records were deleted.
         log.local.snapshot_and_prune(&log.state);
@@ -266,15 +272,17 @@ impl VerifiedLog {
             files.clean_up(local.segments.bases())?;
         }
         for segment in &self.segments_after_loss {
-            let (path, end) = (files.path(*segment, LOG), local.end());
+            let (path, end) = (files.path(*segment, LOG_EXTENSION), local.end());
             quarantine(&path, format_args!("the log has lost its records from offset {end} on"))?;
         }
-        for InvalidTail { segment, position, bytes, damage } in &self.invalid_tails {
-            let path = files.path(*segment, LOG);
+        for InvalidTail { segment, position, bytes, corruption } in &self.invalid_tails {
+            let path = files.path(*segment, LOG_EXTENSION);
             disk::truncate(&path, *position)?;
             let path = path.display();
-            if let Some(damage) = damage {
-                warn!("{path}: {damage}. After an unclean shutdown, {bytes} bytes are cut there");
+            if let Some(corruption) = corruption {
+                warn!(
+                    "{path}: {corruption}. After an unclean shutdown, {bytes} bytes are cut there"
+                );
             } else {
                 warn!("{path}: {bytes} bytes of a torn write are removed");
             }
@@ -291,7 +299,8 @@ impl VerifiedLog {
             let (entries, later) =
                 aborted.split_at(aborted.partition_point(|it| it.last_offset < end));
             aborted = later;
-            let (path, expected) = (self.files.path(base, INDEX), index::encode(entries));
+            let (path, expected) =
+                (self.files.path(base, TXN_INDEX_EXTENSION), index::encode(entries));
             let found = disk::read(&path)?.unwrap_or_default();
             if found == expected {
                 continue;
@@ -299,7 +308,7 @@ impl VerifiedLog {
             // After a crash the file lacks trailing entries, and after a lost tail it has extra
             // entries. If records were deleted, the entries may differ.
             let is_of_lost_tail = local.resources.is_replicated && found.starts_with(&expected);
-            if self.is_complete && !expected.starts_with(&found) && !is_of_lost_tail {
+            if self.has_all_records && !expected.starts_with(&found) && !is_of_lost_tail {
                 quarantine(&path, "it does not match its segment")?;
             }
             // On a full disk the index file stays unchanged until the next startup.
@@ -311,10 +320,11 @@ impl VerifiedLog {
 
 impl Log {
     /// The error for a batch whose CRC is valid, but whose records cannot be read.
-    pub(crate) fn damaged_at(&self, offset: i64, reason: impl Display) -> io::Error {
+    pub(crate) fn corruption_error_at(&self, offset: i64, reason: impl Display) -> io::Error {
         let segment = self.local.files.as_ref().zip(self.local.segments.base_containing(offset));
-        let path = segment.map(|(files, segment)| files.path(segment, LOG)).unwrap_or_default();
-        damaged(&path, format_args!("damaged at offset {offset}: {reason}"))
+        let path =
+            segment.map(|(files, segment)| files.path(segment, LOG_EXTENSION)).unwrap_or_default();
+        corrupt_file_error(&path, format_args!("damaged at offset {offset}: {reason}"))
     }
 }
 
@@ -376,7 +386,7 @@ pub(super) fn quarantine(path: &Path, reason: impl Display) -> io::Result<()> {
     disk::rename(path, &renamed)
 }
 
-fn damaged_at(position: u64, offset: i64, reason: impl Display) -> io::Error {
+fn corruption_error_at(position: u64, offset: i64, reason: impl Display) -> io::Error {
     let message = format!("damaged at byte {position}, offset {offset}: {reason}");
     io::Error::new(io::ErrorKind::InvalidData, message)
 }

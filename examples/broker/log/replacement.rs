@@ -5,10 +5,10 @@
 //! 3. The old segments are deleted, the new files are renamed, and the list is deleted. An
 //!    interrupted step 3 is repeated when the log is opened, or before a segment is changed.
 
-use super::files::{Files, INDEX, LOG};
+use super::files::{Files, LOG_EXTENSION, TXN_INDEX_EXTENSION};
 use super::index;
 use crate::storage::Priority;
-use crate::storage::disk::{self, DISK_BLOCK_BYTES, damaged, with_suffix};
+use crate::storage::disk::{self, DISK_BLOCK_BYTES, corrupt_file_error, with_suffix};
 use bytes::Bytes;
 use kafka_coordination::broker::AbortedTransaction;
 use std::collections::BTreeMap;
@@ -32,8 +32,8 @@ pub(super) fn replace(
     let list = segments.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ") + "\n";
     let bytes = batches.iter().map(Bytes::len).sum::<usize>() + index.len() + 2 * DISK_BLOCK_BYTES;
     let listed = files.reserve.write(Priority::Cleanup, bytes, || {
-        disk::write(&cleaned(files, first, LOG), batches)?;
-        disk::write(&cleaned(files, first, INDEX), &[&index])?;
+        disk::write(&cleaned(files, first, LOG_EXTENSION), batches)?;
+        disk::write(&cleaned(files, first, TXN_INDEX_EXTENSION), &[&index])?;
         disk::replace(&files.path_of(CLEANED), list.as_bytes())
     });
     // A failure of the remaining renames and deletions does not change the result.
@@ -59,19 +59,27 @@ fn read_list(files: &Files) -> io::Result<Option<Vec<Replacement>>> {
         segments.split_first().map(|(first, others)| (*first, others.to_vec()))
     };
     let list = String::from_utf8_lossy(&content).lines().map(parse).collect::<Option<Vec<_>>>();
-    list.filter(|it| !it.is_empty()).map(Some).ok_or_else(|| damaged(&path, "no list of segments"))
+    list.filter(|it| !it.is_empty())
+        .map(Some)
+        .ok_or_else(|| corrupt_file_error(&path, "no list of segments"))
 }
 
 /// Updates `segments` to the state after [`finish`], without changing a file.
-pub(super) fn preview(files: &Files, segments: &mut BTreeMap<i64, PathBuf>) -> io::Result<()> {
+pub(super) fn apply_to_listing(
+    files: &Files,
+    segments: &mut BTreeMap<i64, PathBuf>,
+) -> io::Result<()> {
     let last = segments.keys().next_back().copied();
     for (first, others) in read_list(files)?.into_iter().flatten() {
         // The first listed segment must exist, and the active segment is never compacted.
         if !segments.contains_key(&first) || Some(*others.last().unwrap_or(&first)) >= last {
-            return Err(damaged(&files.path_of(CLEANED), "it does not match the segments"));
+            return Err(corrupt_file_error(
+                &files.path_of(CLEANED),
+                "it does not match the segments",
+            ));
         }
         segments.retain(|base, _| !others.contains(base));
-        let new = cleaned(files, first, LOG);
+        let new = cleaned(files, first, LOG_EXTENSION);
         if new.try_exists()? {
             segments.insert(first, new);
         }
@@ -85,7 +93,7 @@ pub(super) fn finish(files: &Files) -> io::Result<()> {
     if let Some(list) = read_list(files)? {
         for (first, others) in list {
             others.into_iter().try_for_each(|segment| files.delete(segment))?;
-            for extension in [INDEX, LOG] {
+            for extension in [TXN_INDEX_EXTENSION, LOG_EXTENSION] {
                 let new = cleaned(files, first, extension);
                 disk::if_found(disk::rename(&new, &files.path(first, extension)))?;
             }

@@ -1,8 +1,8 @@
 //! Deleting the start of a log: by `retention.bytes`, by `retention.ms`, and for `DeleteRecords`.
 //!
-//! The crate owns the log start offset. This module proposes a new value, never above the high
-//! watermark. Once the log start offset has advanced, it [deletes](Log::delete_below_start) the
-//! records below that offset.
+//! `PartitionLog` owns the log start offset. This module proposes a new value, never above the high
+//! watermark. Once the log start offset has advanced, this module
+//! [deletes](Log::delete_below_start) the records below that offset.
 
 use super::Log;
 use super::space::storage_error;

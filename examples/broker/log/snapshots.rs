@@ -65,10 +65,11 @@ impl LocalLog {
     /// batches of each recent producer to be replayed. Other producers have nothing in flight.
     pub(super) fn snapshot_to_load(&self, at_most: i64) -> Option<i64> {
         let usable = || self.snapshots.range(self.start()..).copied().filter(|it| *it <= at_most);
-        let needed = self.retry_window_start(usable().nth_back(1).unwrap_or_else(|| self.start()));
+        let replay_from =
+            self.retry_window_start(usable().nth_back(1).unwrap_or_else(|| self.start()));
         // The state of a producer whose batches were deleted exists only in a snapshot.
         let oldest = usable().next().filter(|_| self.start() > 0);
-        usable().rfind(|offset| *offset <= needed).or(oldest)
+        usable().rfind(|offset| *offset <= replay_from).or(oldest)
     }
 
     /// The offset from which the log has the last five batches of every producer that has written

@@ -1,4 +1,7 @@
 //! Accounts for a log's memory and disk space, and rejects batches that do not fit.
+//!
+//! The disk reserve is preallocated space for the writes that must succeed on a full disk: those
+//! that delete data or end a transaction (`Priority::Cleanup`).
 
 use super::{LocalLog, Log};
 use crate::console::RateLimitedWarning;
@@ -63,9 +66,9 @@ impl Default for LogResources {
     }
 }
 
-/// A log's memory use in addition to its batches, and its claim on (share of) the disk reserve.
+/// A log's memory use in addition to its batches, and its share of the disk reserve.
 #[derive(Debug)]
-pub(super) struct Usage {
+pub(super) struct ResourceUsage {
     aborted: Allocation,
     producers: Allocation,
     reserve: Allocation,
@@ -73,17 +76,17 @@ pub(super) struct Usage {
     producers_max: u32,
 }
 
-impl Usage {
+impl ResourceUsage {
     pub(super) fn of(resources: &LogResources) -> Self {
         let (aborted, producers) =
             (Allocation::of(&resources.records), Allocation::of(&resources.producers));
-        Self { aborted, producers, reserve: resources.reserve.claim(), producers_max: 0 }
+        Self { aborted, producers, reserve: resources.reserve.new_share(), producers_max: 0 }
     }
 }
 
 /// The appends to a log since it was last compacted for lack of space.
 #[derive(Debug, Default)]
-pub(super) struct Backlog {
+pub(super) struct DirtyAppends {
     pub(super) bytes: usize,
     /// Whether any append had `Priority::Cleanup`, such as a tombstone or a marker.
     has_cleanup: bool,
@@ -92,7 +95,7 @@ pub(super) struct Backlog {
     batch_bytes: usize,
 }
 
-impl Backlog {
+impl DirtyAppends {
     pub(super) fn add(&mut self, bytes: usize, priority: Priority) {
         self.bytes = self.bytes.saturating_add(bytes);
         self.has_cleanup |= priority == Priority::Cleanup;
@@ -100,7 +103,7 @@ impl Backlog {
 }
 
 impl Log {
-    /// Recomputes the log's memory use and its claim on the disk reserve.
+    /// Recomputes the log's memory use and its share of the disk reserve.
     pub(super) fn update_usage(&mut self) {
         let (local, producers) = (&mut self.local, self.state.producers());
         // The transaction index's capacity may be twice its length.
@@ -141,14 +144,14 @@ impl Log {
 
     /// Whether a coordinator's log has space for its largest batch so far plus `margin` bytes.
     pub(crate) fn has_capacity(&self, margin: usize) -> bool {
-        let bytes = self.local.backlog.batch_bytes + margin;
+        let bytes = self.local.dirty_appends.batch_bytes + margin;
         self.local.has_memory(bytes, Priority::Normal) && self.local.ensure_reserve(bytes).is_ok()
     }
 
     /// Whether compacting a coordinator's log is worth its cost, for a write of this priority that
     /// lacks space. With `None`, any append since the last such compaction is enough.
-    pub(crate) fn is_worth_reclaiming(&self, write: Option<Priority>) -> bool {
-        let Backlog { bytes, has_cleanup, .. } = self.local.backlog;
+    pub(crate) fn is_worth_compacting_for_space(&self, write: Option<Priority>) -> bool {
+        let DirtyAppends { bytes, has_cleanup, .. } = self.local.dirty_appends;
         bytes > 0
             && match write {
                 None => true,
@@ -165,8 +168,8 @@ impl LocalLog {
         self.config.compaction.map_or(bytes, |_| bytes.min(self.resources.compaction_bytes))
     }
 
-    pub(super) const fn clear_backlog(&mut self) {
-        (self.backlog.bytes, self.backlog.has_cleanup) = (0, false);
+    pub(super) const fn clear_dirty_appends(&mut self) {
+        (self.dirty_appends.bytes, self.dirty_appends.has_cleanup) = (0, false);
     }
 
     /// Rejects a batch that does not fit in memory, or on disk without using the reserve.
@@ -176,15 +179,15 @@ impl LocalLog {
         priority: Priority,
         state: &PartitionLog,
     ) -> Result<(), ErrorCode> {
-        self.backlog.batch_bytes =
-            self.backlog.batch_bytes.max(bytes.min(self.resources.records.max() / 4));
+        self.dirty_appends.batch_bytes =
+            self.dirty_appends.batch_bytes.max(bytes.min(self.resources.records.max() / 4));
         if !self.has_memory(bytes, priority) {
             self.warn_of_full_memory(state);
             return Err(ErrorCode::KafkaStorageError);
         }
         match priority {
             Priority::Normal => self.ensure_reserve(bytes).map_err(|error| storage_error(&error)),
-            Priority::Fence | Priority::Cleanup => Ok(()),
+            Priority::FencingMarker | Priority::Cleanup => Ok(()),
         }
     }
 
@@ -254,7 +257,7 @@ impl LocalLog {
             // These writes are bounded by the data that they delete or the transaction that they
             // end, which was within the limit.
             (Priority::Cleanup, _) => usize::MAX,
-            (Priority::Fence, _) => with_margin,
+            (Priority::FencingMarker, _) => with_margin,
             (Priority::Normal, 0) => memory.max(),
             // A log at `retention.bytes` deletes about as much as it appends.
             (Priority::Normal, dropped) => with_margin.saturating_add(dropped),
@@ -268,15 +271,15 @@ impl LocalLog {
         self.config.retention_bytes.map_or(0, |max| (size + bytes).saturating_sub(max).min(size))
     }
 
-    /// Grows the disk reserve to cover what a batch adds to this log's claim. For a coordinator it
+    /// Grows the disk reserve to cover what a batch adds to this log's share. For a coordinator it
     /// also covers the batch itself, so that [`Log::has_capacity`] predicts the write.
     fn ensure_reserve(&self, bytes: usize) -> io::Result<()> {
-        let claimed = match self.config.compaction {
+        let share_increase = match self.config.compaction {
             _ if self.resources.is_internal => 2 * bytes + DISK_BLOCK_BYTES,
             Some(_) => bytes,
             None => 0,
         };
-        self.resources.reserve.ensure(claimed + DISK_BLOCK_BYTES)
+        self.resources.reserve.ensure(share_increase + DISK_BLOCK_BYTES)
     }
 }
 

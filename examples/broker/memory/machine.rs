@@ -12,12 +12,13 @@ pub(crate) fn memory() -> usize {
     let limits = ["/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes"];
     let limits =
         limits.iter().filter_map(|path| fs::read_to_string(path).ok()?.trim().parse().ok());
-    let all = fs::read_to_string("/proc/meminfo").ok().and_then(|content| total(&content));
+    let all =
+        fs::read_to_string("/proc/meminfo").ok().and_then(|content| parse_mem_total(&content));
     all.into_iter().chain(limits).min().map_or(FALLBACK_MEMORY_BYTES, |bytes: usize| bytes / 2)
 }
 
 /// Parses the line `MemTotal:  16318440 kB` into bytes.
-fn total(meminfo: &str) -> Option<usize> {
+fn parse_mem_total(meminfo: &str) -> Option<usize> {
     let line = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
     line.trim().strip_suffix("kB")?.trim_end().parse::<usize>().ok()?.checked_mul(1_024)
 }

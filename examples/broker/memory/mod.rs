@@ -38,7 +38,7 @@ pub(crate) struct Limits {
     pub(crate) connections: usize,
     /// The size of each pool: for incoming requests, requests being handled, and responses. Each
     /// pool also has `small_reservations` bytes for small reservations.
-    pub(crate) pool: usize,
+    pub(crate) pool_bytes: usize,
     pub(crate) small_reservations: usize,
     /// One decoded request with its response.
     pub(crate) decoded_bytes: usize,
@@ -61,7 +61,7 @@ impl Limits {
             transactions: share(32, 1),
             sessions: share(32, 1),
             connections: args.connections.min(share(64, 6) / CONNECTION_BYTES),
-            pool: share(16, 4),
+            pool_bytes: share(16, 4),
             small_reservations: share(256, 1),
             decoded_bytes: share(4, 12),
         }
@@ -80,9 +80,9 @@ impl Limits {
 /// Safe code can configure the allocator only through the environment, so the process re-executes
 /// itself with `exec`. If that fails, or the user has configured glibc, it continues unchanged.
 pub(crate) fn configure_allocator(args: &Args) {
-    const THRESHOLD: &str = "MALLOC_MMAP_THRESHOLD_";
+    const MMAP_THRESHOLD_VARIABLE: &str = "MALLOC_MMAP_THRESHOLD_";
     let is_small = args.memory_bytes.is_some_and(|bytes| bytes < 1_024 * MIB);
-    if !is_small || std::env::var_os(THRESHOLD).is_some() {
+    if !is_small || std::env::var_os(MMAP_THRESHOLD_VARIABLE).is_some() {
         return;
     }
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
@@ -91,6 +91,7 @@ pub(crate) fn configure_allocator(args: &Args) {
         let mut arguments = std::env::args_os();
         let mut command = std::process::Command::new(program);
         command.arg0(arguments.next().unwrap_or_default()).args(arguments);
-        let _failed = command.env(THRESHOLD, "131072").env("MALLOC_ARENA_MAX", "1").exec();
+        let _failed =
+            command.env(MMAP_THRESHOLD_VARIABLE, "131072").env("MALLOC_ARENA_MAX", "1").exec();
     }
 }

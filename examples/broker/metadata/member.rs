@@ -44,7 +44,7 @@ pub(crate) enum Shutdown {
     Immediate,
 }
 
-struct Member<'a> {
+struct LifecycleManager<'a> {
     quorum: &'a Quorum,
     registration: Registration,
     lifecycle: Mutex<BrokerLifecycle>,
@@ -76,7 +76,7 @@ pub(crate) async fn run(
         () = wait_until(stop, |stop| *stop > Shutdown::NotRequested) => return Ok(()),
     }
     let interval = Duration::from_millis(config.heartbeat_interval_ms.into());
-    let member = Member {
+    let manager = LifecycleManager {
         quorum,
         registration: config.registration.clone(),
         lifecycle: Mutex::new(
@@ -93,27 +93,27 @@ pub(crate) async fn run(
         tokio::join!(
             async {
                 let Err(fatal) = observer.await;
-                member.fail(fatal, Shutdown::Controlled);
+                manager.fail(fatal, Shutdown::Controlled);
             },
             async {
-                wait_until(&disk::FAILURE, Option::is_some).await;
+                wait_until(&disk::FIRST_DISK_FAILURE, Option::is_some).await;
                 if let Err(fatal) = check_disk() {
-                    member.fail(fatal, Shutdown::Controlled);
+                    manager.fail(fatal, Shutdown::Controlled);
                 }
             },
-            member.send_heartbeats(interval),
-            member.serve(serve),
-            member.stop_on_request(),
+            manager.send_heartbeats(interval),
+            manager.serve(serve),
+            manager.stop_on_request(),
         );
         pending::<Infallible>().await
     };
     // `apply_updates` is never cancelled, so that no update runs while the logs are being closed.
     tokio::select! {
-        applied = member.apply_updates() => applied?,
+        applied = manager.apply_updates() => applied?,
         never = background => match never {},
     }
-    let closed = member.close().await;
-    lock(&member.fatal).take().map_or(closed, Err)
+    let closed = manager.close().await;
+    lock(&manager.fatal).take().map_or(closed, Err)
 }
 
 fn lifecycle_config(quorum: &Quorum, advertised: &Endpoint) -> LifecycleConfig {
@@ -148,9 +148,9 @@ async fn catch_up(quorum: &Quorum, config: &LifecycleConfig) -> Result<(), Membe
     let high_watermark = state.borrow().high_watermark;
     loop {
         // Cloning is cheap, and leaves the first update unpublished for `apply_updates`.
-        let mut copy = lock(&quorum.loader).clone();
-        let is_caught_up = Some(copy.next_offset()) >= high_watermark;
-        let update = copy.publish().filter(|it| it.image().metadata_version().is_some());
+        let mut loader_copy = lock(&quorum.loader).clone();
+        let is_caught_up = Some(loader_copy.next_offset()) >= high_watermark;
+        let update = loader_copy.publish().filter(|it| it.image().metadata_version().is_some());
         let leader = state.borrow().leader.clone();
         if let (true, Some(update), Some(leader)) = (is_caught_up, update, leader) {
             let leader = (leader.id, format!("{}:{}", leader.host, leader.port));
@@ -167,22 +167,22 @@ pub(super) async fn wait_until<T>(value: &watch::Sender<T>, predicate: impl FnMu
     let _sender_is_borrowed = value.subscribe().wait_for(predicate).await.map(drop);
 }
 
-impl Member<'_> {
+impl LifecycleManager<'_> {
     fn input(&self, input: impl FnOnce(&mut BrokerLifecycle, Monotonic)) {
         let mut lifecycle = lock(&self.lifecycle);
         input(&mut lifecycle, self.quorum.now());
         let state = lifecycle.state();
-        self.state.send_if_modified(|known| std::mem::replace(known, state) != state);
+        self.state.send_if_modified(|current| std::mem::replace(current, state) != state);
         self.changed.notify_one();
     }
 
     /// Stops the broker with an error. Only the first error is kept.
-    fn fail(&self, fatal: MembershipError, how: Shutdown) {
+    fn fail(&self, fatal: MembershipError, shutdown: Shutdown) {
         lock(&self.fatal).get_or_insert_with(|| {
             error!("shutting down: {fatal}");
             fatal
         });
-        self.stop.send_modify(|stop| *stop = how.max(*stop));
+        self.stop.send_modify(|stop| *stop = shutdown.max(*stop));
     }
 
     /// Sends the registration and heartbeat requests that the lifecycle emits. Each request times
@@ -212,8 +212,8 @@ impl Member<'_> {
                 Some(_) => {}
                 None => {
                     let Some(deadline) = lock(&self.lifecycle).next_deadline() else { return };
-                    let pause_ms = deadline.millis_since(self.quorum.now()).max(0).unsigned_abs();
-                    let changed = timeout(Duration::from_millis(pause_ms), self.changed.notified());
+                    let delay_ms = deadline.millis_since(self.quorum.now()).max(0).unsigned_abs();
+                    let changed = timeout(Duration::from_millis(delay_ms), self.changed.notified());
                     if changed.await.is_err() {
                         self.handle_timeout(failure);
                     }
@@ -255,10 +255,13 @@ impl Member<'_> {
 
     async fn apply(&self, update: ImageUpdate) -> Result<(), MembershipError> {
         let (id, is_open) = (self.quorum.node().id, self.epoch.borrow().is_some());
-        let own = update.image().broker(id);
-        let own = own.filter(|it| it.incarnation_id() == self.registration.incarnation_id);
-        let (epoch, is_unfenced) =
-            (own.map(BrokerRegistration::epoch), own.is_some_and(|it| !it.is_fenced()));
+        let registration = update.image().broker(id);
+        let registration =
+            registration.filter(|it| it.incarnation_id() == self.registration.incarnation_id);
+        let (epoch, is_unfenced) = (
+            registration.map(BrokerRegistration::epoch),
+            registration.is_some_and(|it| !it.is_fenced()),
+        );
         if let Err(fatal) = check_acls(&self.quorum.args, update.image()) {
             self.fail(fatal, Shutdown::Controlled);
         }
@@ -286,12 +289,13 @@ impl Member<'_> {
             .await?
         };
         let directory = self.quorum.identity.directory_id;
-        let misplaced = directory_assignments(&update, id, |_| directory);
-        if !misplaced.is_empty() {
-            self.quorum.assignments.send_modify(|pending| pending.extend(misplaced));
+        let assignments = directory_assignments(&update, id, |_| directory);
+        if !assignments.is_empty() {
+            self.quorum.assignments.send_modify(|pending| pending.extend(assignments));
         }
-        self.epoch.send_if_modified(|known| known.replace(epoch).is_none());
-        self.is_unfenced.send_if_modified(|known| is_unfenced && !std::mem::replace(known, true));
+        self.epoch.send_if_modified(|current| current.replace(epoch).is_none());
+        self.is_unfenced
+            .send_if_modified(|current| is_unfenced && !std::mem::replace(current, true));
         self.input(|lifecycle, now| lifecycle.handle_update(&update, now));
         Ok(())
     }
@@ -371,7 +375,7 @@ mod tests {
         // No observer runs, so no connection is made.
         quorum.controller.quorum.send_modify(|state| state.high_watermark = Some(10));
         let config = lifecycle_config(quorum, &quorum.args.controllers[0]);
-        let ended = timeout(Duration::from_secs(60), catch_up(quorum, &config)).await;
-        assert!(matches!(ended, Ok(Err(MembershipError::Unreachable { .. }))), "{ended:?}");
+        let result = timeout(Duration::from_secs(60), catch_up(quorum, &config)).await;
+        assert!(matches!(result, Ok(Err(MembershipError::Unreachable { .. }))), "{result:?}");
     }
 }

@@ -141,7 +141,10 @@ pub(super) fn check_acls(args: &ClusterArgs, image: &ClusterImage) -> Result<(),
 }
 
 pub(super) fn check_disk() -> Result<(), MembershipError> {
-    disk::FAILURE.borrow().clone().map_or(Ok(()), |error| Err(MembershipError::Disk(error)))
+    disk::FIRST_DISK_FAILURE
+        .borrow()
+        .clone()
+        .map_or(Ok(()), |error| Err(MembershipError::Disk(error)))
 }
 
 #[cfg(test)]

@@ -45,7 +45,7 @@ pub(crate) enum MetadataSource {
 #[derive(Debug)]
 pub(crate) enum StoredMetadata {
     Local(Arc<Journal>),
-    Member(Identity),
+    Clustered(Identity),
 }
 
 /// The metadata source of a broker in a cluster: the controller quorum, and the broker's
@@ -61,7 +61,7 @@ pub(crate) struct Quorum {
     default_partitions: i32,
     identity: Identity,
     loader: Mutex<MetadataLoader>,
-    /// Notified when the loader has something to publish, or a part of a snapshot has arrived.
+    /// Notified when the loader has something to publish, or a chunk of a snapshot has arrived.
     metadata_loaded: Notify,
     /// The directory assignments and topic creations that are queued or in flight to the
     /// controller.
@@ -87,14 +87,14 @@ impl StoredMetadata {
         });
         let node =
             Node { id, cluster_id: cluster_id.clone(), listener: listener.clone(), features };
-        Ok((Self::Member(identity), node))
+        Ok((Self::Clustered(identity), node))
     }
 
     /// The journal of a single node.
     pub(crate) fn journal(&self) -> Option<Arc<Journal>> {
         match self {
             Self::Local(journal) => Some(Arc::clone(journal)),
-            Self::Member(_) => None,
+            Self::Clustered(_) => None,
         }
     }
 
@@ -111,7 +111,7 @@ impl StoredMetadata {
                 let local = LocalController::start(journal, publisher, args.partitions)?;
                 MetadataSource::Local(Arc::new(local))
             }
-            Self::Member(identity) => MetadataSource::Quorum(Arc::new(Quorum {
+            Self::Clustered(identity) => MetadataSource::Quorum(Arc::new(Quorum {
                 controller: Arc::new(Controller::new(publisher.cache.node.id)),
                 producer_ids,
                 publisher,

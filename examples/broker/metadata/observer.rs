@@ -23,7 +23,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 use tracing::info;
 
-static UNREACHABLE: RateLimitedWarning = RateLimitedWarning::new();
+static UNREACHABLE_WARNING: RateLimitedWarning = RateLimitedWarning::new();
 
 struct Observer<'a> {
     quorum: &'a Quorum,
@@ -91,8 +91,8 @@ impl Observer<'_> {
         let Some(deadline) = self.replica.next_deadline() else {
             return Err(MembershipError::log(format_args!("{:?}", self.replica.fatal())));
         };
-        let pause_ms = deadline.millis_since(self.quorum.now()).max(0);
-        sleep(Duration::from_millis(pause_ms.unsigned_abs())).await;
+        let delay_ms = deadline.millis_since(self.quorum.now()).max(0);
+        sleep(Duration::from_millis(delay_ms.unsigned_abs())).await;
         self.replica.handle_timeout(&mut self.random, self.quorum.now());
         Ok(())
     }
@@ -184,7 +184,7 @@ impl Observer<'_> {
         };
         self.state.failure = failure.map(|failure| format!("{}: {failure}", address()));
         if let Some(failure) = &self.state.failure {
-            UNREACHABLE.warn(format_args!("cannot fetch the metadata log from {failure}"));
+            UNREACHABLE_WARNING.warn(format_args!("cannot fetch the metadata log from {failure}"));
         }
         Ok(sent.unwrap_or(Response::Failed(ErrorCode::BrokerNotAvailable)))
     }
@@ -194,7 +194,7 @@ impl Observer<'_> {
         self.state.leader = self.replica.leader_node();
         self.state.kraft_version = self.replica.kraft_version().level();
         let is_new =
-            |known: &mut QuorumState| mem::replace(known, self.state.clone()) != self.state;
+            |current: &mut QuorumState| mem::replace(current, self.state.clone()) != self.state;
         self.quorum.controller.quorum.send_if_modified(is_new);
     }
 }

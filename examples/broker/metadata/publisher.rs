@@ -1,10 +1,10 @@
 //! Applying an update of the metadata to logs, fetches and coordinators. Kafka:
 //! `BrokerMetadataPublisher`.
 //!
-//! The [source](crate::metadata) of the metadata applies one update at a time, in order. The crate
-//! turns each update into [steps](MetadataStep). Logs are opened first, then the new topics are
-//! published, and then the steps are executed. Until its step is executed, a new leader responds
-//! with `NOT_LEADER_OR_FOLLOWER`.
+//! The [source](crate::metadata) of the metadata applies one update at a time, in order.
+//! `kafka_coordination` turns each update into [steps](MetadataStep). Logs are opened first, then
+//! the new topics are published, and then the steps are executed. Until its step is executed, a new
+//! leader responds with `NOT_LEADER_OR_FOLLOWER`.
 
 use crate::config::{BrokerDefaults, TopicConfig, overrides_in};
 use crate::coordinator::Coordinators;
@@ -52,16 +52,22 @@ pub(crate) struct Publisher {
 
 impl Publisher {
     /// Recovers the logs of the first image, and applies that image. No file is changed unless all
-    /// logs are valid. `is_unclean` is set for a broker in a cluster that registers after an
-    /// unclean shutdown, and so leaves all ISRs.
-    pub(crate) fn open(&self, update: &ImageUpdate, is_unclean: bool) -> io::Result<()> {
+    /// logs are valid. `had_unclean_shutdown` is set for a broker in a cluster that registers after
+    /// an unclean shutdown, and so leaves all ISRs.
+    pub(crate) fn open(&self, update: &ImageUpdate, had_unclean_shutdown: bool) -> io::Result<()> {
         let steps = self.replicas.update(|replication, now| replication.apply(update, now));
         let high_watermarks = self.logs.high_watermarks()?;
         let mut verified = Vec::new();
         for (ReplicaChange { id, topic, .. }, config) in
             self.replicas_to_open(update.image(), &steps)
         {
-            let log = self.logs.verify(*id, topic, &config.log, &high_watermarks, is_unclean)?;
+            let log = self.logs.verify(
+                *id,
+                topic,
+                &config.log,
+                &high_watermarks,
+                had_unclean_shutdown,
+            )?;
             verified.push((*id, log));
         }
         let mut replicas = ReplicaChanges::new();
@@ -102,12 +108,13 @@ impl Publisher {
         let topics = self.cache.topics();
         let is_open = |id| self.replicas.inspect(|it| it.manager().find(id).is_some());
         let image = topics.image();
-        let mut own = image.topics().flat_map(|topic| {
+        let mut local_replicas = image.topics().flat_map(|topic| {
             let partitions = image.partitions(topic.id());
-            let own = partitions.filter(|(_, it)| it.replicas().contains(&self.cache.node.id));
-            own.map(move |(index, _)| TopicIdPartition::new(topic.id(), index))
+            let local_replicas =
+                partitions.filter(|(_, it)| it.replicas().contains(&self.cache.node.id));
+            local_replicas.map(move |(index, _)| TopicIdPartition::new(topic.id(), index))
         });
-        let has_failed_replica = !own.all(is_open);
+        let has_failed_replica = !local_replicas.all(is_open);
         self.replicas.update(|replication, _| replication.close());
         let flushed =
             topics.replicas().map(|partition| partition.close()).fold(Ok(()), Result::and);
@@ -124,10 +131,10 @@ impl Publisher {
         let excess = (topics.memory + additional).saturating_sub(self.topic_bytes_max);
         let is_within_limit =
             excess <= records.max() / 2 && excess.min(additional) <= records.available();
-        let is_needed = is_internal(name)
+        let is_new_internal_topic = is_internal(name)
             && topics.by_name(name).is_none()
             && additional < MAX_INTERNAL_TOPIC_BYTES;
-        is_within_limit || additional == 0 || is_needed
+        is_within_limit || additional == 0 || is_new_internal_topic
     }
 
     /// The replicas that the steps open, each with the configs of its topic.
@@ -232,8 +239,8 @@ impl Publisher {
         for topic in changes.deleted() {
             topics.remove(topic.id);
         }
-        let touched = changes.created().iter().chain(changes.changed()).map(|topic| topic.id);
-        let mut ids: BTreeSet<_> = touched.chain(replicas.keys().copied()).collect();
+        let changed_ids = changes.created().iter().chain(changes.changed()).map(|topic| topic.id);
+        let mut ids: BTreeSet<_> = changed_ids.chain(replicas.keys().copied()).collect();
         for (kind, name) in update.configs() {
             if kind == ConfigResourceType::TOPIC {
                 ids.extend(image.topic_by_name(name).map(TopicView::id));

@@ -22,16 +22,16 @@ const MAX_MISSING_TOPICS: usize = 1_000;
 const CREATE_TIMEOUT_MS: i32 = 30_000;
 const RETRY_BACKOFF: Duration = Duration::from_millis(500);
 
-static UNASSIGNED: RateLimitedWarning = RateLimitedWarning::new();
-static NOT_CREATED: RateLimitedWarning = RateLimitedWarning::new();
+static ASSIGNMENT_FAILED_WARNING: RateLimitedWarning = RateLimitedWarning::new();
+static CREATION_FAILED_WARNING: RateLimitedWarning = RateLimitedWarning::new();
 
 /// Sends the background requests with this broker epoch, forever.
 pub(super) async fn run(quorum: &Quorum, epoch: i64) {
-    let sender = (quorum.node().id, epoch);
+    let broker_id_and_epoch = (quorum.node().id, epoch);
     tokio::join!(
-        assign_directories(quorum, sender),
+        assign_directories(quorum, broker_id_and_epoch),
         create_topics(quorum),
-        quorum.producer_ids.request_blocks(&quorum.controller, sender),
+        quorum.producer_ids.request_blocks(&quorum.controller, broker_id_and_epoch),
     );
 }
 
@@ -44,19 +44,20 @@ impl Quorum {
     }
 }
 
-async fn assign_directories(quorum: &Quorum, sender: (i32, i64)) {
+async fn assign_directories(quorum: &Quorum, broker_id_and_epoch: (i32, i64)) {
     loop {
         wait_until(&quorum.assignments, |pending| !pending.is_empty()).await;
         let sent: Vec<_> =
             quorum.assignments.borrow().iter().take(MAX_ASSIGNMENTS).copied().collect();
-        let mut failed = match quorum.controller.assign_directories(sender, &sent).await {
-            Ok(failed) => failed,
-            Err(error) => sent.iter().map(|assignment| (*assignment, error)).collect(),
-        };
+        let mut failed =
+            match quorum.controller.assign_directories(broker_id_and_epoch, &sent).await {
+                Ok(failed) => failed,
+                Err(error) => sent.iter().map(|assignment| (*assignment, error)).collect(),
+            };
         let topics = quorum.publisher.cache.topics();
         failed.retain(|(DirectoryAssignment { partition, .. }, _)| {
             let registration = topics.image().partition(partition.topic_id, partition.partition);
-            registration.is_some_and(|it| it.replicas().contains(&sender.0))
+            registration.is_some_and(|it| it.replicas().contains(&broker_id_and_epoch.0))
         });
         quorum.assignments.send_modify(|pending| {
             for assignment in &sent {
@@ -66,7 +67,8 @@ async fn assign_directories(quorum: &Quorum, sender: (i32, i64)) {
         });
         if let Some((_, error)) = failed.first() {
             let count = failed.len();
-            UNASSIGNED.warn(format_args!("{count} replicas have no directory yet: {error}"));
+            ASSIGNMENT_FAILED_WARNING
+                .warn(format_args!("{count} replicas have no directory yet: {error}"));
             sleep(RETRY_BACKOFF).await;
         }
     }
@@ -77,7 +79,7 @@ async fn create_topics(quorum: &Quorum) {
         wait_until(&quorum.missing_topics, |names| !names.is_empty()).await;
         let names = quorum.missing_topics.borrow().clone();
         let request = CreateTopicsRequest::default()
-            .with_topics(names.iter().map(|name| creatable(quorum, name)).collect())
+            .with_topics(names.iter().map(|name| creatable_topic(quorum, name)).collect())
             .with_timeout_ms(CREATE_TIMEOUT_MS);
         let failure = match quorum.controller.create_topics(&request).await {
             Ok(response) => response.topics.iter().find_map(|topic| {
@@ -90,7 +92,7 @@ async fn create_topics(quorum: &Quorum) {
             Err(error) => Some(error.to_string()),
         };
         if let Some(failure) = failure {
-            NOT_CREATED.warn(format_args!("a topic was not created: {failure}"));
+            CREATION_FAILED_WARNING.warn(format_args!("a topic was not created: {failure}"));
             sleep(RETRY_BACKOFF).await;
         }
         quorum.missing_topics.send_modify(|pending| pending.retain(|name| !names.contains(name)));
@@ -98,7 +100,7 @@ async fn create_topics(quorum: &Quorum) {
 }
 
 /// The type of an internal topic, and the prefix of its broker configs.
-fn internal(name: &str) -> Option<(CoordinatorType, &'static str)> {
+fn internal_topic_config_prefix(name: &str) -> Option<(CoordinatorType, &'static str)> {
     [
         (CoordinatorType::Group, "offsets.topic"),
         (CoordinatorType::Transaction, "transaction.state.log"),
@@ -108,7 +110,8 @@ fn internal(name: &str) -> Option<(CoordinatorType, &'static str)> {
 }
 
 fn hint(topic: &str, error: ErrorCode) -> String {
-    let prefix = internal(topic).filter(|_| error == ErrorCode::InvalidReplicationFactor);
+    let prefix = internal_topic_config_prefix(topic)
+        .filter(|_| error == ErrorCode::InvalidReplicationFactor);
     let hint = |(_, prefix)| {
         format!(" Start more brokers, or pass --config {prefix}.replication.factor=N")
     };
@@ -116,9 +119,9 @@ fn hint(topic: &str, error: ErrorCode) -> String {
 }
 
 /// Builds a `CreateTopics` entry from the broker's configs. -1 selects the controller's default.
-fn creatable(quorum: &Quorum, name: &str) -> CreatableTopic {
+fn creatable_topic(quorum: &Quorum, name: &str) -> CreatableTopic {
     let static_config = &quorum.static_config;
-    let Some((kind, prefix)) = internal(name) else {
+    let Some((kind, prefix)) = internal_topic_config_prefix(name) else {
         let partitions = Some(quorum.default_partitions).filter(|count| *count > 1);
         return CreatableTopic::default()
             .with_name(StrBytes::from_string(name.to_owned()).into())

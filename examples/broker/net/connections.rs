@@ -14,7 +14,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
 /// The minimum idle time before a connection can be evicted.
-const MIN_IDLE: Duration = Duration::from_secs(1);
+const MIN_IDLE_TIME: Duration = Duration::from_secs(1);
 /// The interval between searches for an idle connection while a new connection waits for a slot.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a new connection waits for a slot before a warning is logged.
@@ -60,7 +60,7 @@ impl Connections {
         let waits_since = Instant::now();
         let slot = loop {
             if self.slots.available_permits() == 0 {
-                self.close_idlest();
+                self.close_longest_idle();
             }
             let free = Arc::clone(&self.slots).acquire_owned();
             if let Ok(slot) = timeout(RETRY_INTERVAL, free).await {
@@ -79,11 +79,11 @@ impl Connections {
     }
 
     /// Closes the connection that has been idle for the longest time.
-    fn close_idlest(&self) {
+    fn close_longest_idle(&self) {
         let open = lock(&self.open);
         let idle = open.values().filter_map(|it| Some(((*lock(&it.idle_since))?, it)));
         let longest = idle.min_by_key(|(since, _)| *since);
-        if let Some((_, activity)) = longest.filter(|(since, _)| since.elapsed() >= MIN_IDLE) {
+        if let Some((_, activity)) = longest.filter(|(since, _)| since.elapsed() >= MIN_IDLE_TIME) {
             activity.must_close.notify_one();
         }
     }

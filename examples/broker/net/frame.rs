@@ -5,11 +5,11 @@ use std::io;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 /// The maximum request size. The batches of one `Produce` request are a few megabytes at most.
-pub(crate) const MAX_REQUEST: usize = 32 << 20;
+pub(crate) const MAX_REQUEST_BYTES: usize = 32 << 20;
 
 /// The initial buffer size for a frame, enough for a batch of the Java producer's default size. The
 /// length prefix is untrusted, so the rest is allocated only as bytes are received.
-const FIRST_ALLOCATION: usize = 32 << 10;
+const INITIAL_BUFFER_BYTES: usize = 32 << 10;
 
 /// A frame that is being received.
 #[derive(Debug)]
@@ -42,7 +42,7 @@ impl IncomingFrame {
     ) -> io::Result<usize> {
         let missing = self.len - self.bytes.len();
         if self.bytes.len() == self.bytes.capacity() {
-            self.bytes.reserve(missing.min(self.bytes.len().max(FIRST_ALLOCATION)));
+            self.bytes.reserve(missing.min(self.bytes.len().max(INITIAL_BUFFER_BYTES)));
         }
         let missing = u64::try_from(missing).map_err(|_| io::ErrorKind::InvalidData)?;
         match stream.take(missing).read_buf(&mut self.bytes).await? {

@@ -11,7 +11,7 @@ pub(crate) mod server;
 use crate::console::RateLimitedWarning;
 use crate::memory::Limits;
 use bytes::{Buf, Bytes};
-use frame::{IncomingFrame, MAX_REQUEST};
+use frame::{IncomingFrame, MAX_REQUEST_BYTES};
 use memory_pool::{MemoryPool, Reservation};
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -32,14 +32,14 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(2);
 const GRACE_PERIOD: Duration = Duration::from_secs(5);
 const MIN_BYTES_PER_SECOND: u64 = 64 << 10;
 /// The maximum size of one socket write. After each write, the task yields to other connections.
-const MAX_WRITE: usize = 256 << 10;
+const MAX_WRITE_BYTES: usize = 256 << 10;
 /// How often a stalled transfer is checked.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The size of a reservation that takes the whole `queries` pool, and so acts as a lock.
 pub(crate) const QUERY_PERMIT: usize = 1 << 20;
 
-static TOO_LARGE: RateLimitedWarning = RateLimitedWarning::new();
+static REQUEST_TOO_LARGE_WARNING: RateLimitedWarning = RateLimitedWarning::new();
 
 /// The memory of all requests and responses in flight.
 #[derive(Debug)]
@@ -67,9 +67,9 @@ struct Transfer {
 
 impl Network {
     pub(crate) fn new(limits: &Limits) -> Self {
-        let pool = || MemoryPool::new(limits.pool, limits.small_reservations);
+        let pool = || MemoryPool::new(limits.pool_bytes, limits.small_reservations);
         Self {
-            max_request: MAX_REQUEST.min(limits.pool),
+            max_request: MAX_REQUEST_BYTES.min(limits.pool_bytes),
             requests: pool(),
             working_memory: pool(),
             responses: pool(),
@@ -85,11 +85,12 @@ impl Network {
 
     /// Reads the next request; `None` when the peer has closed the connection.
     async fn read(&self, stream: &mut TcpStream) -> io::Result<Option<(Bytes, Reservation)>> {
-        let begun = timeout(IDLE_TIMEOUT, IncomingFrame::begin(stream, MAX_REQUEST)).await??;
+        let begun =
+            timeout(IDLE_TIMEOUT, IncomingFrame::begin(stream, MAX_REQUEST_BYTES)).await??;
         let Some(mut frame) = begun else { return Ok(None) };
         let (len, max) = (frame.len, self.max_request);
         if len > max {
-            TOO_LARGE.warn(format_args!(
+            REQUEST_TOO_LARGE_WARNING.warn(format_args!(
                 "a connection is closed: its request has {len} bytes, and --memory-bytes leaves {max}"
             ));
             return Err(io::ErrorKind::InvalidData.into());
@@ -128,10 +129,10 @@ impl Transfer {
         let mut io = pin!(io);
         let waits_since = Instant::now();
         while waits_since.elapsed() < IDLE_TIMEOUT && !self.should_close(waits_since.elapsed()) {
-            if let Ok(moved) = timeout(CHECK_INTERVAL, &mut io).await {
-                let moved = moved?;
-                self.transferred += moved as u64;
-                return Ok(moved);
+            if let Ok(bytes_transferred) = timeout(CHECK_INTERVAL, &mut io).await {
+                let bytes_transferred = bytes_transferred?;
+                self.transferred += bytes_transferred as u64;
+                return Ok(bytes_transferred);
             }
         }
         Err(io::ErrorKind::TimedOut.into())
@@ -176,7 +177,7 @@ impl Buf for Frame {
     }
 
     fn chunks_vectored<'a>(&'a self, slices: &mut [IoSlice<'a>]) -> usize {
-        let mut left = MAX_WRITE;
+        let mut left = MAX_WRITE_BYTES;
         let buffers = self.buffers.iter().map_while(|buffer| {
             let part = buffer.get(..left.min(buffer.len())).filter(|part| !part.is_empty())?;
             left -= part.len();
@@ -221,9 +222,9 @@ mod tests {
 
     #[test]
     fn a_frame_is_sent_in_bounded_writes() {
-        let buffers = [(1, 10), (2, 3 * MAX_WRITE), (3, 0), (4, 7)];
+        let buffers = [(1, 10), (2, 3 * MAX_WRITE_BYTES), (3, 0), (4, 7)];
         let buffers = buffers.map(|(byte, len)| Bytes::from(vec![byte; len]));
-        let len = u32::try_from(3 * MAX_WRITE + 17).unwrap();
+        let len = u32::try_from(3 * MAX_WRITE_BYTES + 17).unwrap();
         let all = [&len.to_be_bytes()[..], &buffers.concat()].concat();
         let mut frame = Frame::of(buffers).unwrap();
         let (mut sent, mut writes) = (Vec::new(), 0);
@@ -231,7 +232,7 @@ mod tests {
             let mut slices = [IoSlice::new(&[]); 3];
             let count = frame.chunks_vectored(&mut slices);
             let written: Vec<_> = slices[..count].iter().flat_map(|slice| slice.to_vec()).collect();
-            assert!((1..=MAX_WRITE).contains(&written.len()));
+            assert!((1..=MAX_WRITE_BYTES).contains(&written.len()));
             // Simulate a partial write.
             let taken = written.len().div_ceil(2);
             sent.extend_from_slice(&written[..taken]);

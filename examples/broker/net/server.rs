@@ -17,9 +17,9 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::sleep;
 
 /// How often a connection with unread requests is checked for a disconnect while a fetch waits.
-const DISCONNECT_CHECK: Duration = Duration::from_secs(1);
+const DISCONNECT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-static ACCEPT_FAILED: RateLimitedWarning = RateLimitedWarning::new();
+static ACCEPT_FAILED_WARNING: RateLimitedWarning = RateLimitedWarning::new();
 
 /// The state of a connection, and of the client at its other end.
 #[derive(Debug)]
@@ -86,7 +86,7 @@ impl<H: Handler> Server<H> {
             let (stream, client) = match listener.accept().await {
                 Ok(accepted) => accepted,
                 Err(error) => {
-                    ACCEPT_FAILED.warn(format_args!("no connection is accepted: {error}"));
+                    ACCEPT_FAILED_WARNING.warn(format_args!("no connection is accepted: {error}"));
                     sleep(Duration::from_millis(100)).await;
                     continue;
                 }
@@ -152,7 +152,7 @@ impl<H: Handler> Server<H> {
 async fn disconnected(stream: &TcpStream) {
     loop {
         match stream.ready(Interest::READABLE).await {
-            Ok(ready) if !ready.is_read_closed() => sleep(DISCONNECT_CHECK).await,
+            Ok(ready) if !ready.is_read_closed() => sleep(DISCONNECT_CHECK_INTERVAL).await,
             _ => return,
         }
     }

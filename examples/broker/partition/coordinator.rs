@@ -15,12 +15,12 @@ use std::io::{self, Read};
 use std::sync::MutexGuard;
 
 /// The maximum number of bytes that loading reads each time it locks the log.
-const LOAD_BYTES: usize = 1 << 20;
+const LOAD_BUFFER_BYTES: usize = 1 << 20;
 /// A coordinator's log counts as full when it has no capacity for its largest batch plus this many
 /// bytes.
-const HEADROOM: usize = 16 << 10;
+const HEADROOM_BYTES: usize = 16 << 10;
 
-static STAYS_FULL: RateLimitedWarning = RateLimitedWarning::new();
+static COMPACTION_FAILED_WARNING: RateLimitedWarning = RateLimitedWarning::new();
 
 impl Partition {
     /// Polls a coordinator's shard, and appends its writes with this priority. Polls again while
@@ -48,7 +48,7 @@ impl Partition {
     /// compaction. `write` is the priority of the write that needs the space.
     pub(super) fn log_with_capacity(&self, write: Option<Priority>) -> MutexGuard<'_, Log> {
         let log = self.log();
-        if !is_internal(&self.topic) || log.has_capacity(HEADROOM) {
+        if !is_internal(&self.topic) || log.has_capacity(HEADROOM_BYTES) {
             return log;
         }
         drop(log);
@@ -63,11 +63,11 @@ impl Partition {
         self.changed.notified().await;
     }
 
-    /// Passes each batch to `each`, up to the log end offset. Blocks the thread. The log is not
-    /// locked while `each` runs. An error message includes the segment.
+    /// Passes each batch to `on_batch`, up to the log end offset. Blocks the thread. The log is not
+    /// locked while `on_batch` runs. An error message includes the segment.
     pub(crate) fn load(
         &self,
-        mut each: impl FnMut(&RecordBatch<'_>, Decompress<'_>) -> Result<(), LogError>,
+        mut on_batch: impl FnMut(&RecordBatch<'_>, Decompress<'_>) -> Result<(), LogError>,
     ) -> io::Result<()> {
         // Kafka compresses these batches if `offsets.topic.compression.codec` is set. The
         // decompressed size is not limited when loading.
@@ -78,7 +78,7 @@ impl Partition {
         };
         let mut offset = 0;
         loop {
-            let slice = self.log().read(offset..i64::MAX, LOAD_BYTES, true);
+            let slice = self.log().read(offset..i64::MAX, LOAD_BUFFER_BYTES, true);
             if slice.size == 0 {
                 return Ok(());
             }
@@ -86,8 +86,9 @@ impl Partition {
             for mut rest in slice.chunks.iter().map(|chunk| &chunk[..]) {
                 while !rest.is_empty() {
                     let (batch, after) = RecordBatch::read_first(rest).map_err(invalid)?;
-                    let corrupt = |error| self.log().damaged_at(batch.header().base_offset, error);
-                    each(&batch, &mut decompress).map_err(corrupt)?;
+                    let corrupt =
+                        |error| self.log().corruption_error_at(batch.header().base_offset, error);
+                    on_batch(&batch, &mut decompress).map_err(corrupt)?;
                     rest = after;
                 }
             }
@@ -120,9 +121,11 @@ impl Replicas {
                 // The write also waits for a scheduled compaction in progress, which may free
                 // space.
                 let _compacting = lock(&partition.compacting);
-                let is_worth_it = partition.synced_log().is_worth_reclaiming(write);
-                if is_worth_it && let Err(error) = log::reclaim(&partition.log, self.timestamp()) {
-                    STAYS_FULL.warn(format_args!("{} is not compacted: {error}", partition.topic));
+                let should_compact = partition.synced_log().is_worth_compacting_for_space(write);
+                if should_compact && let Err(error) = log::reclaim(&partition.log, self.timestamp())
+                {
+                    COMPACTION_FAILED_WARNING
+                        .warn(format_args!("{} is not compacted: {error}", partition.topic));
                 }
             });
         }

@@ -10,7 +10,7 @@
 //! | [`coordinator`] | a coordinator's access to its partition |
 //! | [`follower`] | a follower's appends and truncations |
 //! | [`retention`] | moving the log start offset, and compaction |
-//! | [`replicas`] | the crate's `Replication`, its effects and its deadlines |
+//! | [`replicas`] | the `Replication` state machine, its effects and its deadlines |
 
 mod coordinator;
 mod follower;
@@ -19,7 +19,7 @@ mod retention;
 
 pub(crate) use replicas::{Replicas, ReplicationWait};
 
-use crate::log::{Log, Slice, StoreBatch};
+use crate::log::{Log, LogSlice, StoreBatch};
 use crate::storage::Priority;
 use crate::sync::lock;
 use bytes::Bytes;
@@ -170,7 +170,7 @@ impl Partition {
         let mut log = self.log();
         let read = self.replicas.update(|it, now| it.read(&mut log.state, origin, params, now));
         log.state.read(read, |offsets| {
-            let Slice { chunks, size, end } = log.read(offsets, max_bytes, min_one_batch);
+            let LogSlice { chunks, size, end } = log.read(offsets, max_bytes, min_one_batch);
             let size_bytes = u32::try_from(size).unwrap_or(u32::MAX);
             ReadRecords { records: chunks, size_bytes, end_offset: end }
         })

@@ -1,4 +1,4 @@
-//! The crate's [`Replication`] in one mutex, and the execution of its effects: the responses,
+//! The [`Replication`] state machine in one mutex, and the execution of its effects: the responses,
 //! requests and change notifications that it emits.
 
 use super::Partition;

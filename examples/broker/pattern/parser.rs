@@ -1,7 +1,7 @@
 //! Parses the syntax of RE2J 1.8 (<https://github.com/google/re2/wiki/Syntax>).
 //!
 //! Only full matches are needed, so captures and greediness are parsed and discarded. Each function
-//! returns `None` if the expression is invalid or exceeds a limit.
+//! returns `None` if the regex is invalid or exceeds a limit.
 
 use super::Alphabet;
 use super::classes::{perl, posix, range, unicode};
@@ -139,7 +139,7 @@ impl<'a> Parser<'a> {
         } else {
             (Look::Start, Look::End)
         };
-        let looks = [
+        let assertions = [
             ("^", start),
             ("$", end),
             (r"\A", Look::Start),
@@ -147,7 +147,7 @@ impl<'a> Parser<'a> {
             (r"\b", Look::WordAscii),
             (r"\B", Look::WordAsciiNegate),
         ];
-        if let Some((_, look)) = looks.into_iter().find(|(token, _)| self.eat(token)) {
+        if let Some((_, look)) = assertions.into_iter().find(|(token, _)| self.eat(token)) {
             parts.push(Hir::look(look));
         } else if self.eat("(") {
             self.group(parts)?;
@@ -269,7 +269,7 @@ impl<'a> Parser<'a> {
         self.finish_class(unicode(name)?, is_negated != has_caret)
     }
 
-    /// Parses a code point, plain or escaped.
+    /// Parses a code point, literal or escaped.
     fn character(&mut self) -> Option<u32> {
         if !self.eat("\\") {
             return self.next().map(u32::from);

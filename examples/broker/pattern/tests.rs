@@ -1,4 +1,4 @@
-//! Checks that expressions match as in RE2J, and that the limits are enforced.
+//! Checks that regexes match as in RE2J, and that the limits are enforced.
 
 use super::{Alphabet, Pattern, literal_prefix};
 
@@ -6,21 +6,22 @@ use super::{Alphabet, Pattern, literal_prefix};
 const RE2J_RESULTS: &str = include_str!("re2j.txt");
 
 #[test]
-fn expressions_are_valid_and_match_as_in_re2j() {
+fn regexes_are_valid_and_match_as_in_re2j() {
     let mut lines = RE2J_RESULTS.lines();
     let inputs: Vec<_> = lines.next().unwrap().split(' ').collect();
     let mut differences = Vec::new();
     for (expected, regex) in lines.map(|line| line.split_once(' ').unwrap()) {
         for alphabet in [Alphabet::Ascii, Alphabet::Unicode] {
-            let agrees = Pattern::new(regex, alphabet).map_or(expected == "invalid", |pattern| {
-                let mut cases = inputs.iter().zip(expected.chars());
-                expected != "invalid"
-                    && cases.all(|(input, matches)| {
-                        let is_in_alphabet = alphabet == Alphabet::Unicode || input.is_ascii();
-                        !is_in_alphabet || pattern.matches(input) == (matches == '1')
-                    })
-            });
-            if !agrees {
+            let matches_re2j =
+                Pattern::new(regex, alphabet).map_or(expected == "invalid", |pattern| {
+                    let mut cases = inputs.iter().zip(expected.chars());
+                    expected != "invalid"
+                        && cases.all(|(input, matches)| {
+                            let is_in_alphabet = alphabet == Alphabet::Unicode || input.is_ascii();
+                            !is_in_alphabet || pattern.matches(input) == (matches == '1')
+                        })
+                });
+            if !matches_re2j {
                 differences.push((regex, alphabet));
             }
         }
@@ -40,7 +41,7 @@ fn only_the_flag_s_lets_a_dot_match_a_newline() {
 }
 
 #[test]
-fn expressions_that_would_exhaust_the_broker_are_rejected() {
+fn regexes_that_would_exhaust_the_broker_are_rejected() {
     let nested = |depth| format!("{}a{}", "(b".repeat(depth), ")*".repeat(depth));
     assert!(Pattern::new(&nested(100), Alphabet::Ascii).is_some());
     assert!(Pattern::new(r"\pL{1000}", Alphabet::Ascii).is_some());

@@ -2,8 +2,8 @@
 //! `AlterPartition` to the controller. Kafka: `ReplicaFetcherManager`.
 //!
 //! Each leader gets two tasks, each with its own connection, so that a fetch that waits for records
-//! does not block `ListOffsets`. The crate decides which request to send when, and backs off after
-//! errors.
+//! does not block `ListOffsets`. The `Replication` state machine decides which request to send
+//! when, and backs off after errors.
 
 use super::{Controller, PeerConnection};
 use crate::console::RateLimitedWarning;

@@ -92,7 +92,7 @@ impl<S: MarkerSource> TransactionChannels<S> {
                 Arc::new(Channel { node_id, cache: Arc::clone(&self.cache), markers, admissions });
             let shared = Arc::clone(&channel);
             self.spawner.spawn(async move {
-                tokio::join!(shared.send_markers(), shared.send_admissions());
+                tokio::join!(shared.send_markers(), shared.send_verifications());
             });
             channel
         }))
@@ -113,9 +113,9 @@ impl<S: MarkerSource> TransactionChannels<S> {
         });
     }
 
-    /// Sends `AddPartitionsToTxn` to the coordinator on another broker, and returns an error code
-    /// for each partition.
-    pub(crate) async fn admit(
+    /// Verifies or adds partitions (KIP-890; one `Admission` each): sends `AddPartitionsToTxn` to
+    /// the coordinator on another broker, and returns an error code for each partition.
+    pub(crate) async fn verify_partitions(
         &self,
         node_id: i32,
         transactional_id: &str,
@@ -150,7 +150,7 @@ impl<S: MarkerSource> Channel<S> {
         }
     }
 
-    async fn send_admissions(&self) {
+    async fn send_verifications(&self) {
         let mut connection =
             PeerConnection::new(&format!("broker-{}-admissions", self.cache.node.id));
         loop {

@@ -18,7 +18,7 @@ use kafka_coordination::{ErrorCode, Timestamp};
 use std::io::{self, BufRead, Read};
 use varint::{put_signed, read_signed};
 
-/// The `RecordCodec` for the crate's `LogValidator`. The field is the memory limit in bytes.
+/// The `RecordCodec` for `LogValidator`. The field is the memory limit in bytes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Codec(pub(crate) usize);
 

@@ -154,14 +154,14 @@ fn batches_that_kafkas_consumers_cannot_read_are_rejected() {
 fn batches_that_kafka_accepts_are_stored_unchanged() {
     let records = two_records();
     let whole = |codec| compressed(codec, &records);
-    let halves = |codec| [0, 1].map(|it| compressed(codec, &record(it))).concat();
+    let one_frame_per_record = |codec| [0, 1].map(|it| compressed(codec, &record(it))).concat();
     let skippable = b"\x53\x2a\x4d\x18\x02\0\0\0ab";
     for (what, codec, payload) in [
-        ("two frames", Zstd, halves(Zstd)),
+        ("two frames", Zstd, one_frame_per_record(Zstd)),
         ("skippable frames", Zstd, [&skippable[..], &whole(Zstd), skippable].concat()),
-        ("two streams", Snappy, halves(Snappy)),
+        ("two streams", Snappy, one_frame_per_record(Snappy)),
         ("a raw block", Snappy, snap::raw::Encoder::new().compress_vec(&records).unwrap()),
-        ("two members", Gzip, halves(Gzip)),
+        ("two members", Gzip, one_frame_per_record(Gzip)),
         ("trailing zeros", Gzip, [whole(Gzip), vec![0; 4]].concat()),
         ("a wrong content checksum", Lz4, flip_last(lz4(FrameInfo::new().content_checksum(true)))),
         ("block checksums", Lz4, lz4(FrameInfo::new().block_checksums(true))),

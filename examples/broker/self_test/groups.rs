@@ -6,10 +6,18 @@ use crate::self_test::{Checks, TestBroker};
 use kafka_protocol::messages::{DescribeGroupsRequest, ListGroupsRequest};
 use kafka_protocol::protocol::StrBytes;
 
+const ILLEGAL_GENERATION: i16 = 22;
+const UNKNOWN_MEMBER_ID: i16 = 25;
+const REBALANCE_IN_PROGRESS: i16 = 27;
+const GROUP_ID_NOT_FOUND: i16 = 69;
+const MEMBER_ID_REQUIRED: i16 = 79;
+const FENCED_INSTANCE_ID: i16 = 82;
+
 pub(crate) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Failure> {
     let mut first = Member::connect(test_broker.address, "shared").await?;
     let first_response = first.client.call(9, &first.request()).await?;
-    let ok = first_response.error_code == 79 && first_response.member_id.starts_with("self-test-");
+    let ok = first_response.error_code == MEMBER_ID_REQUIRED
+        && first_response.member_id.starts_with("self-test-");
     checks.that(ok, "the first JoinGroup gets MEMBER_ID_REQUIRED and a member id");
     // Join with this member id, or the rebalance would wait for the pending member.
     first.id = first_response.member_id;
@@ -37,7 +45,7 @@ async fn second_member_joins(
     let (joined, rejoined) = tokio::join!(second.join(), async {
         loop {
             match first.heartbeat().await? {
-                27 => return first.join().await,
+                REBALANCE_IN_PROGRESS => return first.join().await,
                 0 => tokio::task::yield_now().await,
                 error => return Err(format!("heartbeat: error {error}").into()),
             }
@@ -60,7 +68,11 @@ async fn second_member_joins(
         "each member receives its assignment from the leader",
     );
     first.generation = 1;
-    checks.equal(first.heartbeat().await?, 22, "the previous generation gets ILLEGAL_GENERATION");
+    checks.equal(
+        first.heartbeat().await?,
+        ILLEGAL_GENERATION,
+        "the previous generation gets ILLEGAL_GENERATION",
+    );
     first.generation = 2;
     Ok(())
 }
@@ -77,7 +89,7 @@ async fn describe_and_list(checks: &mut Checks, member: &mut Member) -> Result<(
     }
     let other = StrBytes::from_static_str("missing").into();
     let request = DescribeGroupsRequest::default().with_groups(vec![other]);
-    for (version, error) in [(5, 0), (6, 69)] {
+    for (version, error) in [(5, 0), (6, GROUP_ID_NOT_FOUND)] {
         let response = member.client.call(version, &request).await?;
         let ok = matches!(&*response.groups, [dead]
             if &*dead.group_state == "Dead" && dead.error_code == error);
@@ -104,8 +116,16 @@ async fn leader_leaves(
     second: &mut Member,
 ) -> Result<(), Failure> {
     checks.equal(first.leave().await?, 0, "a member leaves");
-    checks.equal(first.leave().await?, 25, "a second LeaveGroup gets UNKNOWN_MEMBER_ID");
-    checks.equal(second.heartbeat().await?, 27, "the other member gets REBALANCE_IN_PROGRESS");
+    checks.equal(
+        first.leave().await?,
+        UNKNOWN_MEMBER_ID,
+        "a second LeaveGroup gets UNKNOWN_MEMBER_ID",
+    );
+    checks.equal(
+        second.heartbeat().await?,
+        REBALANCE_IN_PROGRESS,
+        "the other member gets REBALANCE_IN_PROGRESS",
+    );
     let joined = second.join().await?;
     checks.equal(
         (joined.generation_id, joined.members.len()),
@@ -116,7 +136,11 @@ async fn leader_leaves(
     let synced = second.sync(&[(&id, "everything")]).await?;
     checks.equal(&*synced.assignment, b"everything", "the new leader receives all partitions");
     checks.equal(second.leave().await?, 0, "the last member leaves");
-    checks.equal(second.heartbeat().await?, 25, "a heartbeat after leaving gets UNKNOWN_MEMBER_ID");
+    checks.equal(
+        second.heartbeat().await?,
+        UNKNOWN_MEMBER_ID,
+        "a heartbeat after leaving gets UNKNOWN_MEMBER_ID",
+    );
     Ok(())
 }
 
@@ -134,7 +158,11 @@ async fn static_members(checks: &mut Checks, test_broker: &TestBroker) -> Result
     checks.that(ok, "a static member rejoins without a new generation");
     let synced = new_member.sync(&[]).await?;
     checks.equal(&*synced.assignment, b"everything", "the static member keeps its assignment");
-    checks.equal(old_member.heartbeat().await?, 82, "its old member id gets FENCED_INSTANCE_ID");
+    checks.equal(
+        old_member.heartbeat().await?,
+        FENCED_INSTANCE_ID,
+        "its old member id gets FENCED_INSTANCE_ID",
+    );
     checks.equal(new_member.leave().await?, 0, "the static member leaves");
     Ok(())
 }

@@ -12,6 +12,8 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use std::net::SocketAddr;
 
+const MEMBER_ID_REQUIRED: i16 = 79;
+
 /// The session and rebalance timeouts: longer than any pause of a busy machine.
 pub(crate) const TIMEOUT_MS: i32 = 300_000;
 
@@ -55,7 +57,7 @@ impl Member {
     /// Sends `JoinGroup`, and retries with the new member id after `MEMBER_ID_REQUIRED`.
     pub(crate) async fn join(&mut self) -> Result<JoinGroupResponse, Failure> {
         let mut joined = self.client.call(9, &self.request()).await?;
-        if joined.error_code == 79 {
+        if joined.error_code == MEMBER_ID_REQUIRED {
             self.id = joined.member_id;
             joined = self.client.call(9, &self.request()).await?;
         }

@@ -41,8 +41,8 @@ pub(crate) struct Checks {
 }
 
 impl Checks {
-    pub(crate) fn that(&mut self, holds: bool, what: impl Display) {
-        if holds {
+    pub(crate) fn that(&mut self, has_passed: bool, what: impl Display) {
+        if has_passed {
             self.passed += 1;
             console::print(format_args!("ok  {what}"));
         } else {

@@ -9,6 +9,15 @@ use kafka_protocol::messages::ListOffsetsRequest;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::protocol::StrBytes;
 
+const OFFSET_OUT_OF_RANGE: i16 = 1;
+const CORRUPT_MESSAGE: i16 = 2;
+const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
+const NOT_LEADER_OR_FOLLOWER: i16 = 6;
+const MESSAGE_TOO_LARGE: i16 = 10;
+const TRANSACTIONAL_ID_AUTHORIZATION_FAILED: i16 = 53;
+const INVALID_RECORD: i16 = 87;
+const UNKNOWN_TOPIC_ID: i16 = 100;
+
 pub(crate) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Failure> {
     let mut client = Client::connect(test_broker.address).await?;
     let topic = client.create("records", 3).await?;
@@ -86,25 +95,37 @@ async fn invalid_batches(
     };
     let excessive_length = (i32::try_from(valid_batch.len())?).to_be_bytes();
     for (what, records, expected) in [
-        ("a wrong checksum", with_byte(20, valid_batch.get(20).map_or(0, |byte| byte ^ 1)), 2),
-        ("a changed byte", with_byte(valid_batch.len() - 1, 0xee), 2),
-        ("a truncated batch", valid_batch.slice(..valid_batch.len() - 1), 2),
-        ("a truncated header", valid_batch.slice(..60), 2),
-        ("a length beyond the end", with_valid_crc(8, &excessive_length), 2),
-        ("an old format", with_byte(16, 1), 87),
-        ("no batch", Bytes::new(), 87),
-        ("two batches", two_batches, 87),
-        ("a wrong record count", with_valid_crc(57, &3_i32.to_be_bytes()), 87),
-        ("a huge record count", with_valid_crc(57, &i32::MAX.to_be_bytes()), 87),
-        ("a control batch", with_valid_crc(21, &[0, 0x20]), 87),
-        ("a transactional batch", with_valid_crc(21, &[0, 0x10]), 53),
-        ("a batch over the limit", batch(&[1], 1 << 20)?, 10),
+        (
+            "a wrong checksum",
+            with_byte(20, valid_batch.get(20).map_or(0, |byte| byte ^ 1)),
+            CORRUPT_MESSAGE,
+        ),
+        ("a changed byte", with_byte(valid_batch.len() - 1, 0xee), CORRUPT_MESSAGE),
+        ("a truncated batch", valid_batch.slice(..valid_batch.len() - 1), CORRUPT_MESSAGE),
+        ("a truncated header", valid_batch.slice(..60), CORRUPT_MESSAGE),
+        ("a length beyond the end", with_valid_crc(8, &excessive_length), CORRUPT_MESSAGE),
+        ("an old format", with_byte(16, 1), INVALID_RECORD),
+        ("no batch", Bytes::new(), INVALID_RECORD),
+        ("two batches", two_batches, INVALID_RECORD),
+        ("a wrong record count", with_valid_crc(57, &3_i32.to_be_bytes()), INVALID_RECORD),
+        ("a huge record count", with_valid_crc(57, &i32::MAX.to_be_bytes()), INVALID_RECORD),
+        ("a control batch", with_valid_crc(21, &[0, 0x20]), INVALID_RECORD),
+        (
+            "a transactional batch",
+            with_valid_crc(21, &[0, 0x10]),
+            TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
+        ),
+        ("a batch over the limit", batch(&[1], 1 << 20)?, MESSAGE_TOO_LARGE),
     ] {
         let (error, _) = client.produce(topic, 1, records).await?;
         checks.equal(error, expected, format_args!("{what} is rejected"));
     }
     let (error, _) = client.produce(topic, 3, valid_batch.clone()).await?;
-    checks.equal(error, 3, "an unknown partition gets UNKNOWN_TOPIC_OR_PARTITION");
+    checks.equal(
+        error,
+        UNKNOWN_TOPIC_OR_PARTITION,
+        "an unknown partition gets UNKNOWN_TOPIC_OR_PARTITION",
+    );
     let mut by_id = produce(topic, 0, valid_batch);
     for data in &mut by_id.topic_data {
         data.name = StrBytes::default().into();
@@ -114,7 +135,7 @@ async fn invalid_batches(
     let mut partitions = response.responses.iter().flat_map(|topic| &topic.partition_responses);
     checks.equal(
         partitions.next().map(|found| found.error_code),
-        Some(100),
+        Some(UNKNOWN_TOPIC_ID),
         "an unknown topic id gets UNKNOWN_TOPIC_ID",
     );
     Ok(())
@@ -168,13 +189,17 @@ async fn versions(
     let reply = fetcher.fetch(&[(topic, 0, 6), (topic, 1, 7), (topic, 2, -1)]).await?;
     checks.equal(
         reply.errors(),
-        vec![(0, 0), (1, 1), (2, 1)],
+        vec![(0, 0), (1, OFFSET_OUT_OF_RANGE), (2, OFFSET_OUT_OF_RANGE)],
         "invalid offsets get OFFSET_OUT_OF_RANGE",
     );
     let mut fetcher = Fetcher::connect(test_broker.address, FETCH_VERSION_BY_ID).await?;
     fetcher.replica_id = 2;
     let follower = fetcher.fetch(&[(topic, 0, 0)]).await?;
-    checks.equal(follower.errors(), vec![(0, 6)], "an unknown replica gets NOT_LEADER_OR_FOLLOWER");
+    checks.equal(
+        follower.errors(),
+        vec![(0, NOT_LEADER_OR_FOLLOWER)],
+        "an unknown replica gets NOT_LEADER_OR_FOLLOWER",
+    );
     Ok(())
 }
 

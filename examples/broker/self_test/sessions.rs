@@ -7,6 +7,10 @@ use kafka_coordination::fetch::FetchMetadata;
 use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
 
+const FETCH_SESSION_ID_NOT_FOUND: i16 = 70;
+const INVALID_FETCH_SESSION_EPOCH: i16 = 71;
+const FETCH_SESSION_TOPIC_ID_ERROR: i16 = 106;
+
 /// The `max_wait_ms` of a fetch that should expire, and of a fetch that should complete early.
 const SHORT_WAIT: Duration = Duration::from_millis(200);
 const LONG_WAIT: Duration = Duration::from_secs(20);
@@ -96,7 +100,7 @@ async fn lifecycle(
     let response = fetcher.fetch_with_metadata(wrong_epoch, &[], &[]).await?;
     checks.equal(
         (response.error, response.session_id),
-        (71, 0),
+        (INVALID_FETCH_SESSION_EPOCH, 0),
         format_args!("{label}: a wrong epoch gets INVALID_FETCH_SESSION_EPOCH"),
     );
     let response = fetcher.fetch(&[]).await?;
@@ -107,7 +111,7 @@ async fn lifecycle(
     fetcher.version = version;
     checks.equal(
         response.error,
-        106,
+        FETCH_SESSION_TOPIC_ID_ERROR,
         format_args!("{label}: a session cannot mix topic names and ids"),
     );
     Ok(fetcher)
@@ -190,12 +194,12 @@ async fn metadata(
     let positions = [(topic, 0, 0)];
     let unknown_session_id = i32::MAX - 12_345;
     for (session_id, epoch, error, opens_session) in [
-        (0, 1, 70, false),
-        (0, -2, 70, false),
+        (0, 1, FETCH_SESSION_ID_NOT_FOUND, false),
+        (0, -2, FETCH_SESSION_ID_NOT_FOUND, false),
         (0, -1, 0, false),
         (-1, -1, 0, false),
         (-1, 0, 0, true),
-        (unknown_session_id, 5, 70, false),
+        (unknown_session_id, 5, FETCH_SESSION_ID_NOT_FOUND, false),
         (unknown_session_id, -1, 0, false),
         (unknown_session_id, 0, 0, true),
     ] {
@@ -221,7 +225,11 @@ async fn metadata(
     checks.that(second > 0 && second != first, format_args!("{label}: epoch 0 replaces a session"));
     let response =
         fetcher.fetch_with_metadata(FetchMetadata::new_incremental(first), &[], &[]).await?;
-    checks.equal(response.error, 70, format_args!("{label}: the replaced session is not found"));
+    checks.equal(
+        response.error,
+        FETCH_SESSION_ID_NOT_FOUND,
+        format_args!("{label}: the replaced session is not found"),
+    );
     let before = test_broker.broker.state_stats().sessions;
     let close = FetchMetadata { session_id: second, epoch: -1 };
     let response = fetcher.fetch_with_metadata(close, &[], &[]).await?;
@@ -231,6 +239,10 @@ async fn metadata(
     checks.that(ok, format_args!("{label}: epoch -1 closes a session"));
     let response =
         fetcher.fetch_with_metadata(FetchMetadata::new_incremental(second), &[], &[]).await?;
-    checks.equal(response.error, 70, format_args!("{label}: the closed session is not found"));
+    checks.equal(
+        response.error,
+        FETCH_SESSION_ID_NOT_FOUND,
+        format_args!("{label}: the closed session is not found"),
+    );
     Ok(())
 }

@@ -9,6 +9,8 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use std::net::SocketAddr;
 
+const CONCURRENT_TRANSACTIONS: i16 = 51;
+
 /// A transactional producer of one partition.
 #[derive(Debug)]
 pub(crate) struct TransactionalProducer {
@@ -60,7 +62,7 @@ impl TransactionalProducer {
                         is_transaction_v2: false,
                     });
                 }
-                51 => {}
+                CONCURRENT_TRANSACTIONS => {}
                 code => return Err(format!("no producer id: error {code}").into()),
             }
         }

@@ -13,6 +13,7 @@ const PRODUCER_FENCED: i16 = 90;
 const INVALID_PRODUCER_EPOCH: i16 = 47;
 const INVALID_TXN_STATE: i16 = 48;
 const INVALID_PRODUCER_ID_MAPPING: i16 = 49;
+const TRANSACTION_ABORTABLE: i16 = 120;
 
 /// Longer than any step of these tests takes, and shorter than the `max_wait_ms` of their fetches.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -68,7 +69,11 @@ async fn commit_and_abort(
         "EndTxn without a transaction gets INVALID_TXN_STATE",
     );
     let reply = producer.produce(topic, 0).await?;
-    checks.equal(reply.0, 120, "a partition outside the transaction rejects a batch");
+    checks.equal(
+        reply.0,
+        TRANSACTION_ABORTABLE,
+        "a partition outside the transaction rejects a batch",
+    );
     checks.equal(producer.write(topic, 0).await?, (0, 0), "an added partition accepts a batch");
     let found = committed_view(&fetch_committed(test_broker, topic).await?);
     checks.equal(found, Some((0, false, Some(vec![]))), "read_committed hides an open transaction");

@@ -21,11 +21,11 @@ pub(crate) const TEMP_EXTENSION: &str = "new";
 const EIO: i32 = 5;
 
 /// The first error that indicated a failed disk. A process has one data directory.
-pub(crate) static FAILURE: LazyLock<watch::Sender<Option<String>>> =
+pub(crate) static FIRST_DISK_FAILURE: LazyLock<watch::Sender<Option<String>>> =
     LazyLock::new(watch::Sender::default);
 
-/// Adds the path to an error. An error that indicates a failed disk also sets [`FAILURE`], even if
-/// the caller ignores it.
+/// Adds the path to an error. An error that indicates a failed disk also sets
+/// [`FIRST_DISK_FAILURE`], even if the caller ignores it.
 pub(crate) fn with_path(path: &Path) -> impl Fn(io::Error) -> io::Error {
     move |error| {
         let message = format!("{}: {error}", path.display());
@@ -33,14 +33,15 @@ pub(crate) fn with_path(path: &Path) -> impl Fn(io::Error) -> io::Error {
         if error.kind() == io::ErrorKind::ReadOnlyFilesystem
             || cfg!(unix) && error.raw_os_error() == Some(EIO)
         {
-            FAILURE.send_modify(|first| _ = first.get_or_insert_with(|| message.clone()));
+            FIRST_DISK_FAILURE
+                .send_modify(|first| _ = first.get_or_insert_with(|| message.clone()));
         }
         io::Error::new(error.kind(), message)
     }
 }
 
 /// The error for a corrupt file: one whose content a crash cannot explain.
-pub(crate) fn damaged(path: &Path, reason: impl Display) -> io::Error {
+pub(crate) fn corrupt_file_error(path: &Path, reason: impl Display) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("{}: {reason}", path.display()))
 }
 

@@ -1,7 +1,7 @@
 //! The identity files of a broker in a cluster, in Kafka's formats: `meta.properties` has the
 //! cluster, node and directory ids, and `.kafka_cleanshutdown` shows that no record was lost.
 
-use super::disk::{self, damaged, with_path};
+use super::disk::{self, corrupt_file_error, with_path};
 use crate::random::SystemRandom;
 use kafka_coordination::LogDirectoryId;
 use kafka_coordination::lifecycle::{CleanShutdown, MetaProperties};
@@ -29,7 +29,7 @@ pub(crate) fn check_mode(root: &Path, is_clustered: bool) -> io::Result<()> {
     } else {
         return Ok(());
     };
-    Err(damaged(root, reason))
+    Err(corrupt_file_error(root, reason))
 }
 
 /// The identity of a broker's data directory, which the broker registers with the controller.
@@ -56,9 +56,10 @@ impl Identity {
         };
         let mut stored_directory_id = None;
         if let Some(content) = read(MetaProperties::FILE)? {
-            let properties = MetaProperties::parse(&content).map_err(|it| damaged(root, it))?;
+            let properties =
+                MetaProperties::parse(&content).map_err(|it| corrupt_file_error(root, it))?;
             properties.verify(cluster_id, node_id).map_err(|error| {
-                damaged(
+                corrupt_file_error(
                     root,
                     format_args!(
                         "{error}. Pass that --id and --cluster-id, or choose another --data-dir"

@@ -4,7 +4,7 @@
 //! checksum is corruption. An editor's changes to surrounding whitespace, line endings and byte
 //! order marks are tolerated.
 
-use super::disk::{self, damaged};
+use super::disk::{self, corrupt_file_error};
 use serde_json::Value;
 use std::io;
 use std::path::PathBuf;
@@ -43,7 +43,10 @@ impl Journal {
             } else if is_torn(line) {
                 len -= line.len();
             } else if !line.trim_ascii().is_empty() {
-                return Err(damaged(&path, format_args!("line {line_number} is damaged")));
+                return Err(corrupt_file_error(
+                    &path,
+                    format_args!("line {line_number} is damaged"),
+                ));
             }
         }
         let len = len as u64;

@@ -1,6 +1,6 @@
 //! A single node's metadata: its topics, the configs of groups, and the allocated producer ids.
 
-use super::disk::{DISK_BLOCK_BYTES, damaged};
+use super::disk::{DISK_BLOCK_BYTES, corrupt_file_error};
 use super::{Journal, Priority, Reserve, Store};
 use crate::config::ConfigOverrides;
 use kafka_coordination::TopicId;
@@ -53,7 +53,7 @@ impl Metadata {
             next_producer_id: 0,
         };
         for record in &records {
-            let unknown = || damaged(&path, format_args!("unknown record {record}"));
+            let unknown = || corrupt_file_error(&path, format_args!("unknown record {record}"));
             metadata.replay(record).ok_or_else(unknown)?;
         }
         for id in directory.topics()?.into_iter().filter(|id| !metadata.deleted_topics.contains(id))
@@ -61,7 +61,7 @@ impl Metadata {
             let partitions = metadata.topics.get(&id).map_or(0, |topic| topic.partitions);
             if let Some(log) = directory.find_log_from(id, partitions)? {
                 let reason = format!("lines are missing: none has the log in {}", log.display());
-                return Err(damaged(&path, reason));
+                return Err(corrupt_file_error(&path, reason));
             }
         }
         Ok(metadata)

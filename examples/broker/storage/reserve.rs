@@ -1,10 +1,10 @@
 //! Disk space that is reserved for recovering from a full disk.
 //!
-//! Deleting data needs disk space before it frees any: for a tombstone, a line in the journal, or
-//! the copy that compaction makes. Ending a transaction needs space too. The file `reserve`, filled
-//! with zeros, holds that space. Each log claims the space that it may need, and records are
-//! accepted only while the file covers all claims. On a full disk the file is truncated to free
-//! space for those writes.
+//! Deleting data needs disk space before it frees any: for a tombstone, a line in the metadata
+//! journal, or the copy that compaction makes. Ending a transaction needs space too. The file
+//! `reserve`, filled with zeros, holds that space. Each log has a share of the reserve, the space
+//! that it may need, and records are accepted only while the file covers all shares. On a full disk
+//! the file is truncated to free space for those writes.
 
 use super::disk::{self, DISK_BLOCK_BYTES, with_path};
 use crate::memory::budget::{Allocation, Budget};
@@ -14,7 +14,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
-/// The bytes reserved in addition to the claims of logs.
+/// The bytes reserved in addition to the shares of the logs.
 const BASE_RESERVE_BYTES: usize = 8 * DISK_BLOCK_BYTES;
 /// The file grows in steps of this many bytes.
 const GROWTH_STEP_BYTES: usize = 4 * DISK_BLOCK_BYTES;
@@ -22,11 +22,11 @@ const GROWTH_STEP_BYTES: usize = 4 * DISK_BLOCK_BYTES;
 /// How much of the reserve a write may take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Priority {
-    /// Only the part of the file that exceeds `BASE_RESERVE_BYTES` plus the claims of the logs.
+    /// Only the part of the file that exceeds `BASE_RESERVE_BYTES` plus the shares of the logs.
     Normal,
-    /// Also half of `BASE_RESERVE_BYTES`, but no log's claim. For a marker that ends no
-    /// transaction.
-    Fence,
+    /// Also half of `BASE_RESERVE_BYTES`, but no log's share. For a marker that only fences a
+    /// producer, and ends no transaction.
+    FencingMarker,
     /// The whole reserve. For a write that deletes data or ends a transaction.
     Cleanup,
 }
@@ -35,7 +35,7 @@ pub(crate) enum Priority {
 #[derive(Debug, Default)]
 pub(crate) struct Reserve {
     path: Option<PathBuf>,
-    log_claims: Arc<Budget>,
+    log_shares: Arc<Budget>,
     /// The length of the file.
     len: Mutex<usize>,
 }
@@ -45,19 +45,19 @@ impl Reserve {
     pub(super) fn open(path: PathBuf) -> io::Result<Self> {
         let metadata = disk::if_found(fs::metadata(&path)).map_err(with_path(&path))?;
         let len = metadata.and_then(|it| it.len().try_into().ok()).unwrap_or(0);
-        Ok(Self { path: Some(path), log_claims: Arc::default(), len: Mutex::new(len) })
+        Ok(Self { path: Some(path), log_shares: Arc::default(), len: Mutex::new(len) })
     }
 
-    /// Creates an empty claim on the reserve.
-    pub(crate) fn claim(&self) -> Allocation {
-        Allocation::of(&self.log_claims)
+    /// Creates an empty share of the reserve, for one log.
+    pub(crate) fn new_share(&self) -> Allocation {
+        Allocation::of(&self.log_shares)
     }
 
     fn required_bytes(&self) -> usize {
-        BASE_RESERVE_BYTES + self.log_claims.used()
+        BASE_RESERVE_BYTES + self.log_shares.used()
     }
 
-    /// Grows the file to cover all claims plus `extra_bytes`. Partial growth is kept after an
+    /// Grows the file to cover all shares plus `extra_bytes`. Partial growth is kept after an
     /// error.
     pub(crate) fn ensure(&self, extra_bytes: usize) -> io::Result<()> {
         let Some(path) = &self.path else { return Ok(()) };
@@ -95,7 +95,7 @@ impl Reserve {
         }
         let min_len = match priority {
             Priority::Normal => self.required_bytes(),
-            Priority::Fence => self.required_bytes() - BASE_RESERVE_BYTES / 2,
+            Priority::FencingMarker => self.required_bytes() - BASE_RESERVE_BYTES / 2,
             Priority::Cleanup => 0,
         };
         let mut len = lock(&self.len);

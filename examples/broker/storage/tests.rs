@@ -125,7 +125,7 @@ fn only_an_io_error_or_a_read_only_file_system_is_a_failed_disk() {
     // EIO, EROFS, ENOSPC and EMFILE.
     for (code, is_failure) in [(5, true), (30, true), (28, false), (24, false)] {
         disk::with_path(Path::new("segment"))(io::Error::from_raw_os_error(code));
-        let failure = disk::FAILURE.send_replace(None);
+        let failure = disk::FIRST_DISK_FAILURE.send_replace(None);
         assert_eq!(failure.is_some_and(|it| it.starts_with("segment: ")), is_failure, "{code}");
     }
 }

@@ -1,6 +1,7 @@
 //! A broker at its limits for record memory, fetch sessions and connections.
 
 use super::client::{Client, Failure, batch};
+use super::error_codes::KAFKA_STORAGE_ERROR;
 use super::fetcher::Fetcher;
 use super::transactional::TransactionalProducer;
 use super::{Checks, FETCH_VERSION_BY_ID, TestBroker};
@@ -25,14 +26,14 @@ pub(super) async fn check(checks: &mut Checks) -> Result<(), Failure> {
     };
     let (test_broker, server) = TestBroker::start(args).await?;
     let mut client = Client::connect(test_broker.address).await?;
-    records(checks, &test_broker, &mut client).await?;
-    sessions(checks, &test_broker, &mut client).await?;
-    clients(checks, &test_broker, client).await?;
+    record_memory_limit(checks, &test_broker, &mut client).await?;
+    fetch_session_limit(checks, &test_broker, &mut client).await?;
+    connection_limit(checks, &test_broker, client).await?;
     server.abort();
     Ok(())
 }
 
-async fn records(
+async fn record_memory_limit(
     checks: &mut Checks,
     test_broker: &TestBroker,
     client: &mut Client,
@@ -45,7 +46,11 @@ async fn records(
         (error_code, _) = client.produce(&topic, 0, batch(&[1], 1_000)?).await?;
         stored += i64::from(error_code == 0);
     }
-    checks.equal(error_code, 56, "records over the memory limit get KAFKA_STORAGE_ERROR");
+    checks.equal(
+        error_code,
+        KAFKA_STORAGE_ERROR,
+        "records over the memory limit get KAFKA_STORAGE_ERROR",
+    );
     checks.that(stored > 50, format_args!("{stored} batches of 1,000 bytes were stored first"));
     checks.equal(producer.end(true).await?, 0, "a transaction that is open can end");
 
@@ -64,7 +69,7 @@ async fn records(
 }
 
 /// A client that keeps opening fetch sessions, and closes none.
-async fn sessions(
+async fn fetch_session_limit(
     checks: &mut Checks,
     test_broker: &TestBroker,
     client: &mut Client,
@@ -87,7 +92,7 @@ async fn sessions(
 }
 
 /// More clients than `--connections`.
-async fn clients(
+async fn connection_limit(
     checks: &mut Checks,
     test_broker: &TestBroker,
     mut first: Client,

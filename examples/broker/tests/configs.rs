@@ -3,6 +3,10 @@
 
 use super::client::{Client, Failure, TestTopic, batch, produce};
 use super::crash::Directory;
+use super::error_codes::{
+    INVALID_CONFIG, INVALID_REQUEST, INVALID_TIMESTAMP, MESSAGE_TOO_LARGE,
+    UNKNOWN_TOPIC_OR_PARTITION,
+};
 use super::{Checks, TestBroker};
 use crate::args::Args;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
@@ -14,8 +18,8 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 
-const TOPIC: i8 = 2;
-const BROKER: i8 = 4;
+const TOPIC_RESOURCE: i8 = 2;
+const BROKER_RESOURCE: i8 = 4;
 
 const SET: i8 = 0;
 const DELETE: i8 = 1;
@@ -25,12 +29,6 @@ const APPEND: i8 = 2;
 const DYNAMIC_TOPIC_CONFIG: i8 = 1;
 const STATIC_BROKER_CONFIG: i8 = 4;
 const DEFAULT_CONFIG: i8 = 5;
-
-const UNKNOWN_TOPIC: i16 = 3;
-const MESSAGE_TOO_LARGE: i16 = 10;
-const INVALID_TIMESTAMP: i16 = 32;
-const INVALID_CONFIG: i16 = 40;
-const INVALID_REQUEST: i16 = 42;
 
 pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Failure> {
     let mut client = Client::connect(test_broker.address).await?;
@@ -105,11 +103,11 @@ async fn configs_at_creation(checks: &mut Checks, client: &mut Client) -> Result
     );
     for version in 1..=4 {
         for (resource_type, resource, name, expected) in [
-            (TOPIC, "given", "retention.ms", Some(("5000", DYNAMIC_TOPIC_CONFIG))),
-            (TOPIC, "given", "segment.bytes", Some(("1048576", STATIC_BROKER_CONFIG))),
-            (TOPIC, "given", "max.message.bytes", Some(("1048588", DEFAULT_CONFIG))),
-            (TOPIC, "given", "no.such", None),
-            (BROKER, "1", "log.segment.bytes", Some(("1048576", STATIC_BROKER_CONFIG))),
+            (TOPIC_RESOURCE, "given", "retention.ms", Some(("5000", DYNAMIC_TOPIC_CONFIG))),
+            (TOPIC_RESOURCE, "given", "segment.bytes", Some(("1048576", STATIC_BROKER_CONFIG))),
+            (TOPIC_RESOURCE, "given", "max.message.bytes", Some(("1048588", DEFAULT_CONFIG))),
+            (TOPIC_RESOURCE, "given", "no.such", None),
+            (BROKER_RESOURCE, "1", "log.segment.bytes", Some(("1048576", STATIC_BROKER_CONFIG))),
         ] {
             let found = describe_config(client, version, resource_type, resource, name).await?;
             let expected = expected.map(|(value, source)| (value.to_owned(), source));
@@ -167,7 +165,7 @@ async fn replace_configs(
         .with_name(StrBytes::from_static_str(name))
         .with_value(Some(StrBytes::from_static_str(value)));
     let resource = AlterConfigsResource::default()
-        .with_resource_type(TOPIC)
+        .with_resource_type(TOPIC_RESOURCE)
         .with_resource_name(StrBytes::from_static_str(topic))
         .with_configs(vec![config]);
     let request = AlterConfigsRequest::default().with_resources(vec![resource]);
@@ -177,7 +175,7 @@ async fn replace_configs(
 
 async fn altered_configs(checks: &mut Checks, client: &mut Client) -> Result<(), Failure> {
     create_with(client, "changed", &[("segment.ms", "7")]).await?;
-    let topic = (TOPIC, "changed");
+    let topic = (TOPIC_RESOURCE, "changed");
     for version in 0..=1 {
         let changes =
             [("retention.ms", SET, Some("6000")), ("cleanup.policy", APPEND, Some("compact"))];
@@ -186,7 +184,7 @@ async fn altered_configs(checks: &mut Checks, client: &mut Client) -> Result<(),
         for (name, value) in
             [("retention.ms", "6000"), ("cleanup.policy", "delete,compact"), ("segment.ms", "7")]
         {
-            let found = describe_config(client, 4, TOPIC, "changed", name).await?;
+            let found = describe_config(client, 4, TOPIC_RESOURCE, "changed", name).await?;
             checks.equal(
                 found,
                 Some((value.to_owned(), DYNAMIC_TOPIC_CONFIG)),
@@ -194,7 +192,7 @@ async fn altered_configs(checks: &mut Checks, client: &mut Client) -> Result<(),
             );
         }
         alter(client, version, topic, &[("cleanup.policy", DELETE, None)], false).await?;
-        let found = describe_config(client, 4, TOPIC, "changed", "cleanup.policy").await?;
+        let found = describe_config(client, 4, TOPIC_RESOURCE, "changed", "cleanup.policy").await?;
         checks.equal(
             found,
             Some(("delete".to_owned(), DEFAULT_CONFIG)),
@@ -206,8 +204,8 @@ async fn altered_configs(checks: &mut Checks, client: &mut Client) -> Result<(),
         let error = replace_configs(client, version, "changed", ("retention.ms", "8000")).await?;
         checks.equal(error, 0, format_args!("AlterConfigs {version} replaces all configs"));
         let found = (
-            describe_config(client, 4, TOPIC, "changed", "retention.ms").await?,
-            describe_config(client, 4, TOPIC, "changed", "segment.ms").await?,
+            describe_config(client, 4, TOPIC_RESOURCE, "changed", "retention.ms").await?,
+            describe_config(client, 4, TOPIC_RESOURCE, "changed", "segment.ms").await?,
         );
         let expected = (
             Some(("8000".to_owned(), DYNAMIC_TOPIC_CONFIG)),
@@ -222,29 +220,34 @@ async fn rejected_changes(checks: &mut Checks, client: &mut Client) -> Result<()
     create_with(client, "steady", &[]).await?;
     let valid = ("retention.ms", SET, Some("1"));
     for (what, resource, changes, expected) in [
-        ("an unknown topic", (TOPIC, "no-such"), vec![valid], UNKNOWN_TOPIC),
+        ("an unknown topic", (TOPIC_RESOURCE, "no-such"), vec![valid], UNKNOWN_TOPIC_OR_PARTITION),
         (
             "an out-of-range value",
-            (TOPIC, "steady"),
+            (TOPIC_RESOURCE, "steady"),
             vec![valid, ("segment.ms", SET, Some("0"))],
             INVALID_CONFIG,
         ),
-        ("a null value", (TOPIC, "steady"), vec![("retention.ms", SET, None)], INVALID_REQUEST),
-        ("a config named twice", (TOPIC, "steady"), vec![valid, valid], INVALID_REQUEST),
+        (
+            "a null value",
+            (TOPIC_RESOURCE, "steady"),
+            vec![("retention.ms", SET, None)],
+            INVALID_REQUEST,
+        ),
+        ("a config named twice", (TOPIC_RESOURCE, "steady"), vec![valid, valid], INVALID_REQUEST),
         (
             "APPEND to a non-list config",
-            (TOPIC, "steady"),
+            (TOPIC_RESOURCE, "steady"),
             vec![("retention.ms", APPEND, Some("1"))],
-            40,
+            INVALID_CONFIG,
         ),
-        ("a broker resource", (BROKER, "1"), vec![valid], INVALID_REQUEST),
+        ("a broker resource", (BROKER_RESOURCE, "1"), vec![valid], INVALID_REQUEST),
     ] {
         let error = alter(client, 1, resource, &changes, false).await?;
         checks.equal(error, expected, format_args!("a request with {what} is rejected"));
     }
-    let error = alter(client, 1, (TOPIC, "steady"), &[valid], true).await?;
+    let error = alter(client, 1, (TOPIC_RESOURCE, "steady"), &[valid], true).await?;
     checks.equal(error, 0, "a validate-only request succeeds");
-    let found = describe_config(client, 4, TOPIC, "steady", "retention.ms").await?;
+    let found = describe_config(client, 4, TOPIC_RESOURCE, "steady", "retention.ms").await?;
     checks.equal(
         found,
         Some(("-1".to_owned(), STATIC_BROKER_CONFIG)),
@@ -256,24 +259,24 @@ async fn rejected_changes(checks: &mut Checks, client: &mut Client) -> Result<()
 /// A config change applies immediately to the validation of produced batches.
 async fn configs_are_enforced(checks: &mut Checks, client: &mut Client) -> Result<(), Failure> {
     let topic = create_with(client, "obeyed", &[("max.message.bytes", "200")]).await?;
-    let large = batch(&[1], 200)?;
-    let (error, _) = client.produce(&topic, 0, large.clone()).await?;
+    let large_batch = batch(&[1], 200)?;
+    let (error, _) = client.produce(&topic, 0, large_batch.clone()).await?;
     checks.equal(error, MESSAGE_TOO_LARGE, "a batch over max.message.bytes is rejected");
-    let larger = [("max.message.bytes", SET, Some("300"))];
-    alter(client, 1, (TOPIC, "obeyed"), &larger, false).await?;
-    let reply = client.produce(&topic, 0, large).await?;
-    checks.equal(reply, (0, 0), "it is accepted once the limit is raised");
+    let raise_limit = [("max.message.bytes", SET, Some("300"))];
+    alter(client, 1, (TOPIC_RESOURCE, "obeyed"), &raise_limit, false).await?;
+    let response = client.produce(&topic, 0, large_batch).await?;
+    checks.equal(response, (0, 0), "it is accepted once the limit is raised");
 
-    let recent = [("message.timestamp.before.max.ms", SET, Some("60000"))];
-    alter(client, 1, (TOPIC, "obeyed"), &recent, false).await?;
+    let limit_record_age = [("message.timestamp.before.max.ms", SET, Some("60000"))];
+    alter(client, 1, (TOPIC_RESOURCE, "obeyed"), &limit_record_age, false).await?;
     let (error, _) = client.produce(&topic, 0, batch(&[1], 1)?).await?;
     checks.equal(error, INVALID_TIMESTAMP, "a record that is too old is rejected");
     let append_time = [("message.timestamp.type", SET, Some("LogAppendTime"))];
-    alter(client, 1, (TOPIC, "obeyed"), &append_time, false).await?;
+    alter(client, 1, (TOPIC_RESOURCE, "obeyed"), &append_time, false).await?;
     let response = client.call(12, &produce(&topic, 0, batch(&[1], 1)?)).await?;
     let mut partitions = response.responses.iter().flat_map(|topic| &topic.partition_responses);
-    let reply = partitions.next().map(|it| (it.error_code, it.log_append_time_ms > 1));
-    checks.equal(reply, Some((0, true)), "it is accepted with LogAppendTime");
+    let response = partitions.next().map(|it| (it.error_code, it.log_append_time_ms > 1));
+    checks.equal(response, Some((0, true)), "it is accepted with LogAppendTime");
     Ok(())
 }
 
@@ -287,14 +290,14 @@ async fn configs_survive_restart(checks: &mut Checks) -> Result<(), Failure> {
     let (test_broker, server) = TestBroker::start(args(&directory)).await?;
     let mut client = Client::connect(test_broker.address).await?;
     let topic = create_with(&mut client, "stored", &[("segment.ms", "7")]).await?;
-    let smaller = [("max.message.bytes", SET, Some("200"))];
-    alter(&mut client, 1, (TOPIC, "stored"), &smaller, false).await?;
-    let crash_copy = directory.crash("settings-image")?;
+    let lower_limit = [("max.message.bytes", SET, Some("200"))];
+    alter(&mut client, 1, (TOPIC_RESOURCE, "stored"), &lower_limit, false).await?;
+    let crash_copy = directory.copy_as_if_crashed("settings-image")?;
     server.abort();
 
     let (test_broker, server) = TestBroker::start(args(&crash_copy)).await?;
     let mut client = Client::connect(test_broker.address).await?;
-    let found = describe_config(&mut client, 4, TOPIC, "stored", "segment.ms").await?;
+    let found = describe_config(&mut client, 4, TOPIC_RESOURCE, "stored", "segment.ms").await?;
     checks.equal(found, Some(("7".to_owned(), DYNAMIC_TOPIC_CONFIG)), "configs survive a restart");
     let (error, _) = client.produce(&topic, 0, batch(&[1], 200)?).await?;
     checks.equal(error, MESSAGE_TOO_LARGE, "configs are enforced after a restart");

@@ -16,7 +16,7 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 /// Group ids and transactional ids, one for each of three partitions.
-const IDS: [&str; 3] = ["c", "a", "b"];
+const COORDINATOR_KEYS: [&str; 3] = ["c", "a", "b"];
 const TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -24,10 +24,11 @@ fn args_with_data_dir(directory: &Directory) -> Args {
     Args { data_dir: Some(directory.path().to_owned()), ..Args::default() }
 }
 
-/// Fetches the error code and the only committed offset of each group in `IDS`.
-async fn offsets(client: &mut Client) -> Vec<(i16, Option<i64>)> {
+/// Fetches the error code and the only committed offset of each group in `COORDINATOR_KEYS`.
+async fn committed_offsets(client: &mut Client) -> Vec<(i16, Option<i64>)> {
     let group = OffsetFetchRequestGroup::default().with_topics(None);
-    let groups = IDS.map(|id| group.clone().with_group_id(StrBytes::from_static_str(id).into()));
+    let groups = COORDINATOR_KEYS
+        .map(|id| group.clone().with_group_id(StrBytes::from_static_str(id).into()));
     let request = OffsetFetchRequest::default().with_groups(groups.into());
     let groups = client.call(9, &request).await.unwrap().groups.into_iter();
     let groups = groups.map(|group| {
@@ -39,7 +40,7 @@ async fn offsets(client: &mut Client) -> Vec<(i16, Option<i64>)> {
 
 #[tokio::test]
 async fn transactions_across_several_coordinator_partitions_survive_a_crash() {
-    assert_eq!(IDS.map(|id| partition_of(id, 3)), [0, 1, 2]);
+    assert_eq!(COORDINATOR_KEYS.map(|id| partition_of(id, 3)), [0, 1, 2]);
     let directory = Directory::new("coordinators").unwrap();
     let (test_broker, _server) = TestBroker::start(args_with_data_dir(&directory)).await.unwrap();
     for topic in [OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC] {
@@ -55,18 +56,18 @@ async fn transactions_across_several_coordinator_partitions_survive_a_crash() {
         producers.push(producer);
     }
 
-    let crash_copy = directory.crash("coordinators-open").unwrap();
+    let crash_copy = directory.copy_as_if_crashed("coordinators-open").unwrap();
     let (test_broker, _server) = TestBroker::start(args_with_data_dir(&crash_copy)).await.unwrap();
     let mut client = Client::connect(test_broker.address).await.unwrap();
     let listed = client.call(0, &ListTransactionsRequest::default()).await.unwrap();
     let listed = listed.transaction_states.iter().map(|it| it.transactional_id.as_str());
-    assert_eq!(listed.collect::<Vec<_>>(), IDS);
-    assert_eq!(offsets(&mut client).await, [(0, None); 3]);
-    for (producer, commits) in producers.iter_mut().zip([true, false, true]) {
+    assert_eq!(listed.collect::<Vec<_>>(), COORDINATOR_KEYS);
+    assert_eq!(committed_offsets(&mut client).await, [(0, None); 3]);
+    for (producer, is_commit) in producers.iter_mut().zip([true, false, true]) {
         producer.reconnect(test_broker.address).await.unwrap();
-        assert_eq!(producer.end(commits).await.unwrap(), 0);
+        assert_eq!(producer.end(is_commit).await.unwrap(), 0);
     }
-    assert_eq!(offsets(&mut client).await, [(0, Some(10)), (0, None), (0, Some(12))]);
+    assert_eq!(committed_offsets(&mut client).await, [(0, Some(10)), (0, None), (0, Some(12))]);
 }
 
 #[tokio::test]
@@ -79,7 +80,7 @@ async fn a_resigning_coordinator_fails_pending_requests_and_reloads_on_election(
     let topic = client.create("input", 1).await.unwrap();
     let mut producer =
         TransactionalProducer::init(test_broker.address, "t", 600_000).await.unwrap();
-    for group in IDS {
+    for group in COORDINATOR_KEYS {
         assert_eq!(producer.commit_offset(group, &topic, 7).await.unwrap(), 0);
     }
 
@@ -101,10 +102,13 @@ async fn a_resigning_coordinator_fails_pending_requests_and_reloads_on_election(
 
     // The marker for partition 1 of the offsets topic is retried until it has a coordinator again.
     assert_eq!(producer.end(true).await.unwrap(), 0);
-    assert_eq!(offsets(&mut client).await, [(0, Some(7)), (not_coordinator, None), (0, Some(7))]);
+    assert_eq!(
+        committed_offsets(&mut client).await,
+        [(0, Some(7)), (not_coordinator, None), (0, Some(7))]
+    );
     broker.coordinators.elect(CoordinatorType::Group, 1, 0);
     let loaded = async {
-        while offsets(&mut client).await != [(0, Some(7)); 3] {
+        while committed_offsets(&mut client).await != [(0, Some(7)); 3] {
             sleep(POLL_INTERVAL).await;
         }
     };

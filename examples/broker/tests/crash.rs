@@ -21,13 +21,13 @@ impl Directory {
     }
 
     /// Copies the directory, as it would be if its broker were killed now.
-    pub(crate) fn crash(&self, name: &str) -> Result<Self, Failure> {
+    pub(crate) fn copy_as_if_crashed(&self, name: &str) -> Result<Self, Failure> {
         let crash_copy = Self::new(name)?;
         copy(&self.0, &crash_copy.0)?;
         Ok(crash_copy)
     }
 
-    /// Every file with its bytes.
+    /// Returns the contents of every file, by path.
     #[cfg(test)]
     pub(crate) fn contents(&self) -> std::collections::BTreeMap<PathBuf, Vec<u8>> {
         let mut found = Vec::new();

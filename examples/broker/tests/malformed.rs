@@ -28,7 +28,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// The response timeout. No sample request has a wait time.
+/// The response timeout. No sample request is delayed by the broker.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The values written over a request: maximal counts and lengths, as integers and as varints.
@@ -54,7 +54,7 @@ pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
             format_args!("{api} survives {sent} mutated requests; {responses} get a response"),
         );
     }
-    frames(checks, test_broker).await?;
+    invalid_frames(checks, test_broker).await?;
     checks.that(is_responding(test_broker).await, "the broker still serves requests");
     Ok(())
 }
@@ -68,8 +68,8 @@ async fn is_responding(test_broker: &TestBroker) -> bool {
 }
 
 /// Sends invalid length prefixes, and incomplete frames.
-async fn frames(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Failure> {
-    let over_limit = i32::try_from(frame::MAX_REQUEST)? + 1;
+async fn invalid_frames(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Failure> {
+    let over_limit = i32::try_from(frame::MAX_REQUEST_BYTES)? + 1;
     for (what, length) in [
         ("a negative length", -1),
         ("the largest length", i32::MAX),
@@ -105,10 +105,10 @@ impl MutationSender<'_> {
     /// Sends all mutations of a request. The API key, version and correlation id are not
     /// overwritten, so that the request reaches its handler.
     async fn mutate(&mut self, request: &[u8]) -> Result<(), Failure> {
-        for at in 8..request.len() {
+        for position in 8..request.len() {
             for huge in HUGE_INTEGERS {
                 let mut bytes = request.to_vec();
-                for (byte, huge) in bytes.iter_mut().skip(at).zip(huge) {
+                for (byte, huge) in bytes.iter_mut().skip(position).zip(huge) {
                     *byte = *huge;
                 }
                 self.send(&bytes).await?;
@@ -229,7 +229,7 @@ fn topic() -> super::client::TestTopic {
     super::client::TestTopic { id: TopicId::from_u128(7), name: name() }
 }
 
-/// A fetch without a wait.
+/// Builds a `Fetch` request with a `max_wait_ms` of 0.
 fn fetch(version: i16) -> FetchRequest {
     let topic = topic();
     let params = FetchParams {

@@ -15,13 +15,13 @@ use kafka_protocol::messages::{
 };
 use std::ops::RangeInclusive;
 
-const TOPIC: i8 = 2;
+const TOPIC_RESOURCE: i8 = 2;
 
 pub(super) fn samples() -> [(&'static str, RangeInclusive<i16>, Sample); 6] {
     [
         ("DescribeConfigs", 1..=4, |version| {
             let resource = DescribeConfigsResource::default()
-                .with_resource_type(TOPIC)
+                .with_resource_type(TOPIC_RESOURCE)
                 .with_resource_name(name())
                 .with_configuration_keys(Some(vec![name()]));
             let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
@@ -32,7 +32,7 @@ pub(super) fn samples() -> [(&'static str, RangeInclusive<i16>, Sample); 6] {
                 .with_name(name())
                 .with_value(Some(name()));
             let resource = alter_configs_request::AlterConfigsResource::default()
-                .with_resource_type(TOPIC)
+                .with_resource_type(TOPIC_RESOURCE)
                 .with_resource_name(name())
                 .with_configs(vec![config]);
             let request = AlterConfigsRequest::default().with_resources(vec![resource]);
@@ -43,7 +43,7 @@ pub(super) fn samples() -> [(&'static str, RangeInclusive<i16>, Sample); 6] {
                 .with_name(name())
                 .with_value(Some(name()));
             let resource = incremental_alter_configs_request::AlterConfigsResource::default()
-                .with_resource_type(TOPIC)
+                .with_resource_type(TOPIC_RESOURCE)
                 .with_resource_name(name())
                 .with_configs(vec![config]);
             let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);

@@ -1,6 +1,9 @@
 //! `WriteTxnMarkers` from another broker, and its effect on `DescribeProducers`.
 
 use super::client::{Client, Failure, TestTopic};
+use super::error_codes::{
+    INVALID_PRODUCER_EPOCH, TRANSACTION_COORDINATOR_FENCED, UNKNOWN_TOPIC_OR_PARTITION,
+};
 use super::transactional::TransactionalProducer;
 use super::transactions::{committed_view, fetch_committed};
 use super::{Checks, TestBroker};
@@ -19,34 +22,34 @@ pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
     let mut producer = TransactionalProducer::init(test_broker.address, "markers", 60_000).await?;
     let id = producer.id;
     producer.write(&topic, 0).await?;
-    let found = describe(&mut client, &topic).await?;
+    let found = describe_producers(&mut client, &topic).await?;
     checks.equal(found, vec![(id, 0, 1, -1, 0)], "a producer is described");
 
-    let unknown = id + 1_000_000;
+    let unknown_id = id + 1_000_000;
     for (what, id, epoch, coordinator_epoch, expected) in [
-        ("a marker of an unknown producer is accepted", unknown, 0, 0, 0),
-        ("a marker with an older producer epoch is fenced", id, -1, 0, 47),
+        ("a marker of an unknown producer is accepted", unknown_id, 0, 0, 0),
+        ("a marker with an older producer epoch is fenced", id, -1, 0, INVALID_PRODUCER_EPOCH),
         ("a newer coordinator's marker ends the transaction", id, 0, 7, 0),
-        ("an older coordinator's marker is fenced", id, 0, 6, 52),
+        ("an older coordinator's marker is fenced", id, 0, 6, TRANSACTION_COORDINATOR_FENCED),
         ("a repeated marker is accepted", id, 0, 7, 0),
     ] {
         let marker = marker(&topic, id, epoch, coordinator_epoch);
-        checks.equal(write(&mut client, marker).await?, vec![expected], what);
+        checks.equal(write_marker(&mut client, marker).await?, vec![expected], what);
     }
     let aborted = Some(vec![(id, 0)]);
     let found = committed_view(&fetch_committed(test_broker, &topic).await?);
     checks.equal(found, Some((5, true, aborted)), "Fetch lists exactly one aborted transaction");
-    let found = describe(&mut client, &topic).await?;
-    let expected = vec![(id, 0, 1, 7, -1), (unknown, 0, -1, 0, -1)];
-    checks.equal(found, expected, "and the producer has no transaction any more");
+    let found = describe_producers(&mut client, &topic).await?;
+    let expected = vec![(id, 0, 1, 7, -1), (unknown_id, 0, -1, 0, -1)];
+    checks.equal(found, expected, "the producer has no ongoing transaction");
 
-    let mut twice = marker(&topic, id, 0, 7);
-    for topic in &mut twice.topics {
+    let mut with_duplicate = marker(&topic, id, 0, 7);
+    for topic in &mut with_duplicate.topics {
         topic.partition_indexes = vec![0, 0, 9];
     }
     checks.equal(
-        write(&mut client, twice).await?,
-        vec![0, 3],
+        write_marker(&mut client, with_duplicate).await?,
+        vec![0, UNKNOWN_TOPIC_OR_PARTITION],
         "a duplicate partition gets one result",
     );
     Ok(())
@@ -64,14 +67,14 @@ fn marker(topic: &TestTopic, id: i64, epoch: i16, coordinator_epoch: i32) -> Wri
         .with_topics(vec![topic])
 }
 
-async fn write(client: &mut Client, marker: WritableTxnMarker) -> Result<Vec<i16>, Failure> {
+async fn write_marker(client: &mut Client, marker: WritableTxnMarker) -> Result<Vec<i16>, Failure> {
     let request = WriteTxnMarkersRequest::default().with_markers(vec![marker]);
     let response = client.call(1, &request).await?;
     let topics = response.markers.iter().flat_map(|marker| &marker.topics);
     Ok(topics.flat_map(|topic| &topic.partitions).map(|it| it.error_code).collect())
 }
 
-async fn describe(
+async fn describe_producers(
     client: &mut Client,
     topic: &TestTopic,
 ) -> Result<Vec<ProducerDescription>, Failure> {

@@ -4,6 +4,7 @@ mod capacity;
 mod configs;
 mod coordinators;
 pub(crate) mod crash;
+mod error_codes;
 mod groups;
 mod malformed;
 mod malformed_configs;
@@ -30,7 +31,7 @@ use allocation_counter::measure;
 
 /// The limit on the peak memory of broker and client together. Their largest messages, of a
 /// megabyte each, exist in several copies.
-const MAX_BYTES: u64 = 16 << 20;
+const MAX_PEAK_MEMORY_BYTES: u64 = 16 << 20;
 
 /// Runs checks on one thread and measures its peak memory: no client may make the broker allocate a
 /// size that a request merely claims.
@@ -41,7 +42,7 @@ fn assert_passes_in_bounded_memory(checks: impl Future<Output = Result<bool, Fai
         has_passed = runtime.block_on(checks).unwrap();
     });
     assert!(has_passed);
-    assert!(used.bytes_max < MAX_BYTES, "{} bytes", used.bytes_max);
+    assert!(used.bytes_max < MAX_PEAK_MEMORY_BYTES, "{} bytes", used.bytes_max);
 }
 
 #[test]

@@ -5,7 +5,8 @@ use super::TestBroker;
 use super::client::{Client, TestTopic, batch, encode};
 use super::configs::create_with;
 use super::crash::Directory;
-use super::retention::keyed;
+use super::error_codes::{KAFKA_STORAGE_ERROR, POLICY_VIOLATION};
+use super::retention::keyed_batch;
 use super::transactional::TransactionalProducer;
 use super::transactions::{committed_view, fetch_committed};
 use crate::args::Args;
@@ -63,12 +64,12 @@ fn fetch_all(id: &str) -> OffsetFetchRequest {
     OffsetFetchRequest::default().with_group_id(group(id)).with_topics(None)
 }
 
-async fn offsets(client: &mut Client, id: &str) -> Vec<i64> {
+async fn committed_offsets(client: &mut Client, id: &str) -> Vec<i64> {
     let topics = client.call(7, &fetch_all(id)).await.unwrap().topics;
     topics.iter().flat_map(|it| &it.partitions).map(|it| it.committed_offset).collect()
 }
 
-async fn delete(client: &mut Client, id: &str) -> bool {
+async fn delete_group(client: &mut Client, id: &str) -> bool {
     let request = DeleteGroupsRequest::default().with_groups_names(vec![group(id)]);
     client.call(2, &request).await.unwrap().results[0].error_code == 0
 }
@@ -97,15 +98,19 @@ async fn write_while_failing(successes: usize, failures: usize) {
     injection::fail_after(successes, failures);
     let is_aborted = producer.end(false).await.unwrap() == 0;
     let is_committed = commit(&mut client, "g", &topic, 1, 99).await;
-    let is_deleted = delete(&mut client, "keep").await;
+    let is_deleted = delete_group(&mut client, "keep").await;
     let is_produced = client.produce(&topic, 0, batch(&[1], 1).unwrap()).await.unwrap().0 == 0;
     injection::clear();
 
-    let crash_copy = directory.crash("acknowledged-image").unwrap();
+    let crash_copy = directory.copy_as_if_crashed("acknowledged-image").unwrap();
     let (test_broker, mut client) = start(args_with_data_dir(&crash_copy)).await;
     let what = format!("{failures} failures after {successes} file operations");
-    assert_eq!(offsets(&mut client, "g").await, [if is_committed { 99 } else { 10 }], "{what}");
-    assert_eq!(offsets(&mut client, "keep").await.is_empty(), is_deleted, "{what}");
+    assert_eq!(
+        committed_offsets(&mut client, "g").await,
+        [if is_committed { 99 } else { 10 }],
+        "{what}"
+    );
+    assert_eq!(committed_offsets(&mut client, "keep").await.is_empty(), is_deleted, "{what}");
     // A restart may repeat a marker, so log offsets cannot be compared.
     let read =
         test_broker.broker.topics().partition("t", 0).unwrap().log().read(0..i64::MAX, MIB, true);
@@ -123,7 +128,8 @@ async fn write_while_failing(successes: usize, failures: usize) {
     }
 }
 
-/// Leaves no disk space but the reserve. Returns the topic whose records were rejected.
+/// Fills the disk, except for the broker's reserve file (space kept for deletions and transaction
+/// markers). Returns the topic whose records were rejected.
 async fn fill_disk(client: &mut Client, directory: &Directory) -> TestTopic {
     let topic = client.create("filler", 1).await.unwrap();
     assert_eq!(
@@ -131,11 +137,12 @@ async fn fill_disk(client: &mut Client, directory: &Directory) -> TestTopic {
         0
     );
     injection::fill_disk(directory.path());
-    // Records first use the reserve's excess over all claims, which may be as large as the claims.
+    // Appends succeed until the reserve file has shrunk to the size that the logs require. It may
+    // start at twice that size.
     for _ in 0..1_000 {
         match client.produce(&topic, 0, batch(&[1], DISK_BLOCK_BYTES).unwrap()).await.unwrap().0 {
             0 => {}
-            56 => return topic,
+            KAFKA_STORAGE_ERROR => return topic,
             code => panic!("error {code}"),
         }
     }
@@ -153,7 +160,7 @@ async fn a_full_disk_allows_deleting_groups_and_topics_and_then_writing() {
     let filler = fill_disk(&mut client, &directory).await;
     assert!(!commit(&mut client, "new", &topic, 10, 1).await);
 
-    assert!(delete(&mut client, &id).await);
+    assert!(delete_group(&mut client, &id).await);
     assert!(commit(&mut client, "new", &topic, 10, 2).await);
     super::topics::delete(&mut client, &filler).await.unwrap();
     assert_eq!(
@@ -162,10 +169,10 @@ async fn a_full_disk_allows_deleting_groups_and_topics_and_then_writing() {
     );
     injection::clear();
 
-    let crash_copy = directory.crash("reserve-groups-image").unwrap();
+    let crash_copy = directory.copy_as_if_crashed("reserve-groups-image").unwrap();
     let (test_broker, mut client) = start(args_with_data_dir(&crash_copy)).await;
-    assert!(offsets(&mut client, &id).await.is_empty());
-    assert_eq!(offsets(&mut client, "new").await, [2; 10]);
+    assert!(committed_offsets(&mut client, &id).await.is_empty());
+    assert_eq!(committed_offsets(&mut client, "new").await, [2; 10]);
     assert!(test_broker.broker.topics().by_name("filler").is_none());
 }
 
@@ -179,10 +186,10 @@ async fn a_full_disk_allows_deleting_records_everywhere_and_then_ending_a_transa
         let records = batch(&[1, 2], DISK_BLOCK_BYTES).unwrap();
         assert_eq!(client.produce(&topic, partition, records).await.unwrap().0, 0);
     }
-    let open = client.create("open", 1).await.unwrap();
+    let txn_topic = client.create("open", 1).await.unwrap();
     let mut producer =
         TransactionalProducer::init(test_broker.address, "id", 60_000).await.unwrap();
-    assert_eq!(producer.write(&open, 0).await.unwrap().0, 0);
+    assert_eq!(producer.write(&txn_topic, 0).await.unwrap().0, 0);
     fill_disk(&mut client, &directory).await;
 
     let topics = test_broker.broker.topics();
@@ -196,7 +203,7 @@ async fn a_full_disk_allows_deleting_records_everywhere_and_then_ending_a_transa
     // This frees no segment.
     delete_before(1);
     assert_eq!(producer.end(false).await.unwrap(), 0);
-    let found = committed_view(&fetch_committed(&test_broker, &open).await.unwrap());
+    let found = committed_view(&fetch_committed(&test_broker, &txn_topic).await.unwrap());
     assert_eq!(found, Some((3, true, Some(vec![(producer.id, 0)]))));
     delete_before(2);
     assert_eq!(
@@ -208,20 +215,20 @@ async fn a_full_disk_allows_deleting_records_everywhere_and_then_ending_a_transa
 
 #[tokio::test]
 async fn a_full_disk_allows_compaction() {
-    const KEY: usize = 5 * DISK_BLOCK_BYTES;
+    const KEY_BYTES: usize = 5 * DISK_BLOCK_BYTES;
     let directory = Directory::new("reserve-compaction").unwrap();
     let (test_broker, mut client) = start(args_with_data_dir(&directory)).await;
     let configs = [("cleanup.policy", "compact"), ("segment.ms", "1")];
     let topic = create_with(&mut client, "t", &configs).await.unwrap();
     // Ten keys twice in one segment, and one more in the next.
     for (key, timestamp) in (0..20).map(|it| (it % 10, 1)).chain([(10, 10)]) {
-        let records = keyed(&vec![key; KEY], timestamp).unwrap();
+        let records = keyed_batch(&vec![key; KEY_BYTES], timestamp).unwrap();
         assert_eq!(client.produce(&topic, 0, records).await.unwrap().0, 0);
     }
     let filler = fill_disk(&mut client, &directory).await;
 
     scheduler::compact_logs(&test_broker.broker.topics());
-    assert_eq!(test_broker.broker.topics().partition("t", 0).unwrap().log().size() / KEY, 11);
+    assert_eq!(test_broker.broker.topics().partition("t", 0).unwrap().log().size() / KEY_BYTES, 11);
     assert_eq!(
         client.produce(&filler, 0, batch(&[1], DISK_BLOCK_BYTES).unwrap()).await.unwrap().0,
         0
@@ -248,7 +255,7 @@ async fn a_broker_at_its_group_memory_limit_keeps_serving_and_recovers() {
         assert!(commit(&mut client, "0", &topic, 10, offset).await, "commit {offset}");
     }
     for id in 0..groups {
-        assert!(delete(&mut client, &id.to_string()).await);
+        assert!(delete_group(&mut client, &id.to_string()).await);
     }
     for id in 0..groups / 2 {
         assert!(commit(&mut client, &format!("new-{id}"), &topic, 10, 1).await);
@@ -273,10 +280,10 @@ async fn unread_responses_do_not_block_other_clients() {
     let Broker { limits, network, stats, .. } = &*test_broker.broker;
     let read = async {
         while stats.broken_connections.value() == 0 {
-            assert_eq!(offsets(&mut client, "g").await.len(), 500);
+            assert_eq!(committed_offsets(&mut client, "g").await.len(), 500);
         }
     };
-    let watch = async {
+    let track_peak = async {
         let mut peak = 0_usize;
         while stats.broken_connections.value() == 0 {
             peak = peak.max(network.responses.used());
@@ -284,16 +291,18 @@ async fn unread_responses_do_not_block_other_clients() {
         }
         peak
     };
-    let finished = timeout(Duration::from_secs(60), async { tokio::join!(read, watch).1 }).await;
+    let finished =
+        timeout(Duration::from_secs(60), async { tokio::join!(read, track_peak).1 }).await;
     let peak = finished.expect("a client that does not read is disconnected");
     // The pool holds two responses, and not one for each connection.
-    assert!((500 * 4_000..=limits.pool).contains(&peak), "{peak} bytes");
+    assert!((500 * 4_000..=limits.pool_bytes).contains(&peak), "{peak} bytes");
 }
 
 #[tokio::test]
 async fn requests_and_topics_over_the_memory_limit_are_rejected() {
     let (_test_broker, mut client) = start(small_memory_args()).await;
-    assert!(client.create("wide", 10_000).await.unwrap_err().to_string().ends_with("error 44"));
+    let error = client.create("wide", 10_000).await.unwrap_err().to_string();
+    assert!(error.ends_with(&format!("error {POLICY_VIOLATION}")));
     let names =
         MetadataRequest::default().with_topics(Some(vec![MetadataRequestTopic::default(); 50_000]));
     assert!(client.call(1, &names).await.is_err());
@@ -305,18 +314,18 @@ async fn logs_missing_from_the_journal_are_reported_and_kept() {
     let (_test_broker, mut client) = start(args_with_data_dir(&directory)).await;
     let topic = client.create("last", 1).await.unwrap();
     client.produce(&topic, 0, batch(&[1], 1).unwrap()).await.unwrap();
-    let crash_copy = directory.crash("journal-image").unwrap();
+    let crash_copy = directory.copy_as_if_crashed("journal-image").unwrap();
     let path = crash_copy.path().join("metadata.journal");
-    let whole = fs::read_to_string(&path).unwrap();
-    let last_line = whole.trim_end().rfind('\n').unwrap() + 1;
-    let changed = whole.replace("\"partitions\":1", "\"partitions\":2");
-    for string in [&whole[..last_line], &whole[..last_line + 20], &changed, ""] {
-        fs::write(&path, string).unwrap();
+    let journal = fs::read_to_string(&path).unwrap();
+    let last_line = journal.trim_end().rfind('\n').unwrap() + 1;
+    let changed = journal.replace("\"partitions\":1", "\"partitions\":2");
+    for contents in [&journal[..last_line], &journal[..last_line + 20], &changed, ""] {
+        fs::write(&path, contents).unwrap();
         let before = crash_copy.contents();
         let error = Broker::new(args_with_data_dir(&crash_copy)).map(drop).unwrap_err().to_string();
         assert!(error.contains("metadata.journal") && crash_copy.contents() == before, "{error}");
     }
-    fs::write(&path, whole.trim_end()).unwrap();
+    fs::write(&path, journal.trim_end()).unwrap();
     let topics = Broker::new(args_with_data_dir(&crash_copy)).unwrap().topics();
     assert_eq!(topics.partition("last", 0).unwrap().log().end(), 1);
 }
@@ -328,7 +337,7 @@ async fn compressed_batches_in_the_offsets_topic_are_loaded() {
     let topic = client.create("t", 1).await.unwrap();
     assert!(commit(&mut client, "g", &topic, 1, 10).await);
     let id = test_broker.broker.topics().by_name(OFFSETS_TOPIC).unwrap().id;
-    let crash_copy = directory.crash("compressed-image").unwrap();
+    let crash_copy = directory.copy_as_if_crashed("compressed-image").unwrap();
     let path = crash_copy.path().join(format!("topics/{id}/0/00000000000000000000.log"));
     let uncompressed = fs::read(&path).unwrap();
     let batch = RecordBatch::read(&uncompressed).unwrap();
@@ -336,7 +345,10 @@ async fn compressed_batches_in_the_offsets_topic_are_loaded() {
     let mut compressed = records::rewrite(&batch, Compression::Gzip, MIB, copy).unwrap();
     batch_fields::set_length_and_crc(&mut compressed);
     fs::write(&path, compressed).unwrap();
-    assert_eq!(offsets(&mut start(args_with_data_dir(&crash_copy)).await.1, "g").await, [10]);
+    assert_eq!(
+        committed_offsets(&mut start(args_with_data_dir(&crash_copy)).await.1, "g").await,
+        [10]
+    );
 }
 
 /// Each `__transaction_state` record lists all partitions added so far. The records total twice

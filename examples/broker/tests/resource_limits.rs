@@ -2,6 +2,7 @@
 //! of `assert_passes_in_bounded_memory` detects leaks.
 
 use super::client::{Client, Failure, batch, encode, produce};
+use super::error_codes::{CORRUPT_MESSAGE, INVALID_REQUEST};
 use super::fetcher::Fetcher;
 use super::{Checks, FETCH_VERSION_BY_ID, FETCH_VERSION_BY_NAME, TestBroker};
 use kafka_coordination::TopicId;
@@ -12,7 +13,7 @@ use kafka_protocol::protocol::StrBytes;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
-/// How long `until` waits for a condition.
+/// How long `wait_until` waits for a condition.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Repetitions of a step that may leak about a megabyte. The total exceeds the memory limit.
 const ROUNDS: usize = 24;
@@ -38,12 +39,12 @@ async fn produce_and_disconnect(
     let request = encode(12, 1, &request)?;
     let before = test_broker.broker.stats.records_appended.value();
     for _ in 0..ROUNDS {
-        let mut leaving = Client::connect(test_broker.address).await?;
-        leaving.send(&request).await?;
-        leaving.send(&request).await?;
+        let mut producer = Client::connect(test_broker.address).await?;
+        producer.send(&request).await?;
+        producer.send(&request).await?;
     }
-    let all = before + 2 * u64::try_from(ROUNDS)?;
-    let stored = until(|| test_broker.broker.stats.records_appended.value() == all).await;
+    let expected = before + 2 * u64::try_from(ROUNDS)?;
+    let stored = wait_until(|| test_broker.broker.stats.records_appended.value() == expected).await;
     checks.that(stored, "batches sent just before a disconnect are stored");
     Ok(())
 }
@@ -70,16 +71,20 @@ async fn repeated_names(checks: &mut Checks, client: &mut Client) -> Result<(), 
 async fn long_names(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Failure> {
     let before = test_broker.broker.state_stats().sessions;
     let mut fetcher = Fetcher::connect(test_broker.address, FETCH_VERSION_BY_NAME).await?;
-    for (len, error) in [(249, 0), (250, 42), (32_767, 42)] {
+    for (len, error) in [(249, 0), (250, INVALID_REQUEST), (32_767, INVALID_REQUEST)] {
         let name = StrBytes::from_string("n".repeat(len));
         let topic = super::client::TestTopic { id: TopicId::ZERO, name };
-        let reply = fetcher.fetch(&[(&topic, 0, 0)]).await?;
-        checks.equal(reply.error, error, format_args!("a fetch with a topic name of {len} bytes"));
+        let response = fetcher.fetch(&[(&topic, 0, 0)]).await?;
+        checks.equal(
+            response.error,
+            error,
+            format_args!("a fetch with a topic name of {len} bytes"),
+        );
         fetcher.metadata = fetcher.metadata.next_close_existing();
     }
-    let reply = fetcher.fetch(&[]).await?;
-    let left = test_broker.broker.state_stats().sessions - before;
-    checks.equal((reply.error, left), (0, 0), "no fetch session is left");
+    let response = fetcher.fetch(&[]).await?;
+    let new_sessions = test_broker.broker.state_stats().sessions - before;
+    checks.equal((response.error, new_sessions), (0, 0), "no fetch session is left");
     Ok(())
 }
 
@@ -101,7 +106,11 @@ async fn large_requests(checks: &mut Checks, client: &mut Client) -> Result<(), 
         let responses = response.responses.iter().flat_map(|topic| &topic.partition_responses);
         last = responses.map(|partition| partition.error_code).collect();
     }
-    checks.equal(last, vec![2, 0], "only the valid batch of a large request is stored");
+    checks.equal(
+        last,
+        vec![CORRUPT_MESSAGE, 0],
+        "only the valid batch of a large request is stored",
+    );
     Ok(())
 }
 
@@ -125,7 +134,8 @@ async fn deleted_topics(
             fetcher.fetch(&[(&empty, 0, 0)]).await
         }));
         // The fetch reads the partition once before it starts waiting, and once after.
-        all_wait &= until(|| test_broker.broker.stats.partitions_read.value() >= before + 2).await;
+        all_wait &=
+            wait_until(|| test_broker.broker.stats.partitions_read.value() >= before + 2).await;
         let delete = DeleteTopicsRequest::default().with_topic_names(vec![full.name.into()]);
         client.call(5, &delete).await?;
     }
@@ -140,10 +150,10 @@ async fn deleted_topics(
 }
 
 /// Polls a condition until it holds or the timeout expires. Returns whether it holds.
-async fn until(mut has_happened: impl FnMut() -> bool) -> bool {
+async fn wait_until(mut condition: impl FnMut() -> bool) -> bool {
     let started = Instant::now();
-    while !has_happened() && started.elapsed() < TIMEOUT {
+    while !condition() && started.elapsed() < TIMEOUT {
         sleep(Duration::from_millis(1)).await;
     }
-    has_happened()
+    condition()
 }

@@ -2,6 +2,7 @@
 
 use super::client::{Client, Failure, TestTopic};
 use super::crash::Directory;
+use super::error_codes::OUT_OF_ORDER_SEQUENCE_NUMBER;
 use super::producers::{new_producer, nth_batch};
 use super::transactional::TransactionalProducer;
 use super::transactions::{committed_view, fetch_committed};
@@ -59,27 +60,30 @@ async fn intact_files(
     topic: &TestTopic,
     id: i64,
 ) -> Result<(), Failure> {
-    let crash_copy = directory.crash("whole")?;
+    let crash_copy = directory.copy_as_if_crashed("whole")?;
     let (test_broker, server) = start(&crash_copy).await?;
     let mut client = Client::connect(test_broker.address).await?;
     let recovery = &test_broker.broker.stats.recovery;
     checks.equal(recovery.snapshots_loaded.value(), 1, "a snapshot is loaded");
     let replayed = recovery.batches_replayed.value();
     let is_tail = (5..u64::from(BATCHES.unsigned_abs()) / 2).contains(&replayed);
-    checks.that(is_tail, format_args!("and the tail is replayed: {replayed} batches"));
+    checks.that(
+        is_tail,
+        format_args!("only the batches after the snapshot are replayed: {replayed} batches"),
+    );
     let all = MetadataRequest::default().with_topics(None);
     let response = client.call(13, &all).await?;
     let ids: Vec<_> = response.topics.iter().map(|topic| topic.topic_id.into()).collect();
     checks.equal(ids, vec![topic.id], "topics keep their ids, and deleted ones are gone");
     for index in BATCHES - 5..BATCHES {
-        let reply = client.produce(topic, 0, nth_batch(id, 0, index)?).await?;
+        let response = client.produce(topic, 0, nth_batch(id, 0, index)?).await?;
         let offset = i64::from(index) * RECORDS;
-        checks.equal(reply, (0, offset), "a batch from before the crash is not stored twice");
+        checks.equal(response, (0, offset), "a batch from before the crash is not stored twice");
     }
-    let reply = client.produce(topic, 0, nth_batch(id, 0, BATCHES + 1)?).await?;
-    checks.equal(reply.0, 45, "a sequence gap is still rejected");
-    let reply = client.produce(topic, 0, nth_batch(id, 0, BATCHES)?).await?;
-    checks.equal(reply, (0, i64::from(BATCHES) * RECORDS), "the next batch is accepted");
+    let response = client.produce(topic, 0, nth_batch(id, 0, BATCHES + 1)?).await?;
+    checks.equal(response.0, OUT_OF_ORDER_SEQUENCE_NUMBER, "a sequence gap is still rejected");
+    let response = client.produce(topic, 0, nth_batch(id, 0, BATCHES)?).await?;
+    checks.equal(response, (0, i64::from(BATCHES) * RECORDS), "the next batch is accepted");
     checks.that(new_producer(&mut client).await? > id, "producer ids are not assigned twice");
     server.abort();
     Ok(())
@@ -92,19 +96,20 @@ async fn torn_write(
     topic: &TestTopic,
     id: i64,
 ) -> Result<(), Failure> {
-    for cut in [1, 30, 70] {
-        let crash_copy = directory.crash("torn")?;
+    for missing_bytes in [1, 30, 70] {
+        let crash_copy = directory.copy_as_if_crashed("torn")?;
         let last = crash_copy.files("log")?.pop().ok_or("no log")?;
         let len = fs::metadata(&last)?.len();
-        OpenOptions::new().write(true).open(&last)?.set_len(len - cut)?;
+        OpenOptions::new().write(true).open(&last)?.set_len(len - missing_bytes)?;
         let (test_broker, server) = start(&crash_copy).await?;
         let mut client = Client::connect(test_broker.address).await?;
         let found = test_broker.broker.stats.recovery.truncated_bytes.value();
-        checks.that(found > 0, format_args!("a batch that lacks {cut} bytes is truncated"));
+        checks
+            .that(found > 0, format_args!("a batch that lacks {missing_bytes} bytes is truncated"));
         let end = i64::from(BATCHES) * RECORDS;
         for (index, expected) in [(BATCHES - 2, end - 6), (BATCHES - 1, end - 3), (BATCHES, end)] {
-            let reply = client.produce(topic, 0, nth_batch(id, 0, index)?).await?;
-            checks.equal(reply, (0, expected), "retries get the original offsets");
+            let response = client.produce(topic, 0, nth_batch(id, 0, index)?).await?;
+            checks.equal(response, (0, expected), "retries get the original offsets");
         }
         server.abort();
     }
@@ -118,18 +123,18 @@ async fn corrupt_snapshots(
     topic: &TestTopic,
     id: i64,
 ) -> Result<(), Failure> {
-    let crash_copy = directory.crash("damaged")?;
+    let crash_copy = directory.copy_as_if_crashed("damaged")?;
     for snapshot in crash_copy.files("snapshot")? {
         fs::write(snapshot, b"no snapshot")?;
     }
     let (test_broker, server) = start(&crash_copy).await?;
     let mut client = Client::connect(test_broker.address).await?;
     let recovery = &test_broker.broker.stats.recovery;
-    checks.equal(recovery.snapshots_loaded.value(), 0, "no damaged snapshot is loaded");
+    checks.equal(recovery.snapshots_loaded.value(), 0, "no corrupt snapshot is loaded");
     let replayed = recovery.batches_replayed.value();
     checks.equal(replayed, BATCHES.unsigned_abs().into(), "the whole log is replayed instead");
-    let reply = client.produce(topic, 0, nth_batch(id, 0, BATCHES - 5)?).await?;
-    checks.equal(reply, (0, i64::from(BATCHES - 5) * RECORDS), "and nothing is lost");
+    let response = client.produce(topic, 0, nth_batch(id, 0, BATCHES - 5)?).await?;
+    checks.equal(response, (0, i64::from(BATCHES - 5) * RECORDS), "a retry is still deduplicated");
     server.abort();
     Ok(())
 }
@@ -146,19 +151,19 @@ async fn transactions(
     producer.write(&topic, 0).await?;
     producer.end(false).await?;
     producer.write(&topic, 0).await?;
-    let open = directory.crash("open")?;
+    let ongoing_copy = directory.copy_as_if_crashed("open")?;
     producer.end(true).await?;
-    let decided = directory.crash("decided")?;
+    let committed_copy = directory.copy_as_if_crashed("decided")?;
     let broker = &test_broker.broker;
 
-    let (test_broker, server) = start(&open).await?;
+    let (test_broker, server) = start(&ongoing_copy).await?;
     let found = committed_view(&fetch_committed(&test_broker, &topic).await?);
     let before = Some((3, true, Some(vec![(id, 0)])));
     checks.equal(found, before, "the aborted and the ongoing transaction are restored");
     producer.reconnect(test_broker.address).await?;
     producer.sequence -= 2;
-    let reply = producer.produce(&topic, 0).await?;
-    checks.equal(reply, (0, 3), "the producer's retry is deduplicated");
+    let response = producer.produce(&topic, 0).await?;
+    checks.equal(response, (0, 3), "the producer's retry is deduplicated");
     checks.equal(producer.end(true).await?, 0, "the producer commits");
     let after = Some((6, true, Some(vec![(id, 0)])));
     checks.equal(
@@ -169,15 +174,16 @@ async fn transactions(
     server.abort();
 
     // The state is `PrepareCommit`: neither the marker nor `CompleteCommit` was written.
-    let crash_copy = directory.crash("undone")?;
+    let crash_copy = directory.copy_as_if_crashed("undone")?;
     let topics = broker.topics();
-    let states = topics.by_name(TRANSACTION_STATE_TOPIC).ok_or("no log of transactions")?;
-    for id in [topic.id, states.id] {
+    let state_topic =
+        topics.by_name(TRANSACTION_STATE_TOPIC).ok_or("no transaction state topic")?;
+    for id in [topic.id, state_topic.id] {
         let of_topic = |path: &PathBuf| path.to_string_lossy().contains(&id.to_string());
         let log = crash_copy.files("log")?.into_iter().rfind(of_topic).ok_or("no log")?;
         truncate_last_batch(&log)?;
     }
-    for crash_copy in [crash_copy, decided] {
+    for crash_copy in [crash_copy, committed_copy] {
         let (test_broker, server) = start(&crash_copy).await?;
         let found = committed_view(&fetch_committed(&test_broker, &topic).await?);
         checks.equal(found, after.clone(), "a prepared commit is completed after a restart");

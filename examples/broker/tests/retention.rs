@@ -2,6 +2,9 @@
 
 use super::client::{Client, Failure, TestTopic, batch};
 use super::configs::create_with;
+use super::error_codes::{
+    INVALID_RECORD, OFFSET_OUT_OF_RANGE, POLICY_VIOLATION, UNKNOWN_TOPIC_OR_PARTITION,
+};
 use super::fetcher::Fetcher;
 use super::{Checks, FETCH_VERSION_BY_ID, TestBroker};
 use crate::scheduler;
@@ -18,10 +21,6 @@ use kafka_protocol::messages::{
     DeleteRecordsRequest, DescribeLogDirsRequest, DescribeTopicPartitionsRequest, FetchRequest,
 };
 use kafka_protocol::protocol::StrBytes;
-
-const OUT_OF_RANGE: i16 = 1;
-const UNKNOWN_TOPIC: i16 = 3;
-const POLICY_VIOLATION: i16 = 44;
 
 pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Failure> {
     let mut client = Client::connect(test_broker.address).await?;
@@ -61,8 +60,8 @@ async fn keys(client: &mut Client, topic: &TestTopic) -> Result<Vec<(i64, Vec<u8
     Ok(found)
 }
 
-/// A batch of one record, as its producer sends it.
-pub(super) fn keyed(key: &[u8], timestamp: i64) -> Result<Bytes, Failure> {
+/// Encodes a batch of one record with this key, as a producer sends it.
+pub(super) fn keyed_batch(key: &[u8], timestamp: i64) -> Result<Bytes, Failure> {
     let header = BatchHeader::new(Timestamp::from_millis(timestamp));
     Ok(encode_records(header, [(key, Some(&b"value"[..]))])?.into())
 }
@@ -76,9 +75,9 @@ async fn compaction(
     let overrides = [("cleanup.policy", "compact"), ("segment.ms", "1")];
     let topic = create_with(client, "compacted", &overrides).await?;
     let (error, _) = client.produce(&topic, 0, batch(&[1], 1)?).await?;
-    checks.equal(error, 87, "a compacted topic rejects a record without a key");
-    for (number, key) in (0..).zip([b"a", b"b", b"a", b"b", b"a"]) {
-        client.produce(&topic, 0, keyed(key, 10 * number)?).await?;
+    checks.equal(error, INVALID_RECORD, "a compacted topic rejects a record without a key");
+    for (index, key) in (0..).zip([b"a", b"b", b"a", b"b", b"a"]) {
+        client.produce(&topic, 0, keyed_batch(key, 10 * index)?).await?;
     }
     scheduler::compact_logs(&test_broker.broker.topics());
     let expected = [(2, b"a".to_vec()), (3, b"b".to_vec()), (4, b"a".to_vec())];
@@ -98,13 +97,17 @@ async fn time_based_retention(
     client: &mut Client,
 ) -> Result<(), Failure> {
     let topic = create_with(client, "expired", &[("retention.ms", "60000")]).await?;
-    client.produce(&topic, 0, keyed(b"old", 1)?).await?;
+    client.produce(&topic, 0, keyed_batch(b"old", 1)?).await?;
     scheduler::enforce_retention(&test_broker.broker.topics());
     let mut fetcher = Fetcher::connect(test_broker.address, FETCH_VERSION_BY_ID).await?;
-    let reply = fetcher.fetch(&[(&topic, 0, 0)]).await?;
-    checks.equal(reply.errors(), vec![(0, OUT_OF_RANGE)], "records are deleted after retention.ms");
-    let reply = client.produce(&topic, 0, keyed(b"old", 1)?).await?;
-    checks.equal(reply, (0, 1), "the log end offset is preserved");
+    let response = fetcher.fetch(&[(&topic, 0, 0)]).await?;
+    checks.equal(
+        response.errors(),
+        vec![(0, OFFSET_OUT_OF_RANGE)],
+        "records are deleted after retention.ms",
+    );
+    let response = client.produce(&topic, 0, keyed_batch(b"old", 1)?).await?;
+    checks.equal(response, (0, 1), "the log end offset is preserved");
     Ok(())
 }
 
@@ -129,38 +132,42 @@ async fn delete(
 async fn delete_records(checks: &mut Checks, client: &mut Client) -> Result<(), Failure> {
     let topic = client.create("deleted", 1).await?;
     for _ in 0..5 {
-        client.produce(&topic, 0, keyed(b"key", 1)?).await?;
+        client.produce(&topic, 0, keyed_batch(b"key", 1)?).await?;
     }
     for (version, offset) in (0..).zip([1, 3, 2]) {
-        let reply = delete(client, version, &topic, offset).await?;
+        let response = delete(client, version, &topic, offset).await?;
         let start = offset.max(if version == 2 { 3 } else { 0 });
         let what = format_args!("DeleteRecords {version} deletes up to {offset}");
-        checks.equal(reply, (0, start), what);
+        checks.equal(response, (0, start), what);
     }
     let mut fetcher = Fetcher::connect(client.address()?, FETCH_VERSION_BY_ID).await?;
-    for (offset, error, is_there) in [(2, OUT_OF_RANGE, false), (3, 0, true)] {
-        let reply = fetcher.fetch(&[(&topic, 0, offset)]).await?;
-        let found = (reply.errors(), reply.with_records() == [0]);
+    for (offset, error, has_records) in [(2, OFFSET_OUT_OF_RANGE, false), (3, 0, true)] {
+        let response = fetcher.fetch(&[(&topic, 0, offset)]).await?;
+        let found = (response.errors(), response.with_records() == [0]);
         checks.equal(
             found,
-            (vec![(0, error)], is_there),
+            (vec![(0, error)], has_records),
             format_args!("a fetch at offset {offset} respects the log start offset"),
         );
     }
     checks.equal(
         delete(client, 2, &topic, 6).await?,
-        (OUT_OF_RANGE, -1),
+        (OFFSET_OUT_OF_RANGE, -1),
         "an offset past the end fails",
     );
     checks.equal(delete(client, 2, &topic, -1).await?, (0, 5), "-1 deletes all");
     let unknown = TestTopic { name: StrBytes::from_static_str("no-such"), ..topic };
-    checks.equal(delete(client, 2, &unknown, 0).await?.0, UNKNOWN_TOPIC, "an unknown topic fails");
+    checks.equal(
+        delete(client, 2, &unknown, 0).await?.0,
+        UNKNOWN_TOPIC_OR_PARTITION,
+        "an unknown topic fails",
+    );
     Ok(())
 }
 
 async fn describe_log_dirs(checks: &mut Checks, client: &mut Client) -> Result<(), Failure> {
     let topic = client.create("sized", 2).await?;
-    let records = keyed(b"key", 1)?;
+    let records = keyed_batch(b"key", 1)?;
     client.produce(&topic, 1, records.clone()).await?;
     let size = i64::try_from(records.len())?;
     let requested = DescribableLogDirTopic::default()
@@ -211,7 +218,7 @@ async fn pagination(checks: &mut Checks, client: &mut Client) -> Result<(), Fail
     let topic =
         |name: &str, error, partitions: &[i32]| (name.to_owned(), error, partitions.to_vec());
     let expected = vec![
-        vec![topic("paged-0", UNKNOWN_TOPIC, &[]), topic("paged-1", 0, &[0, 1])],
+        vec![topic("paged-0", UNKNOWN_TOPIC_OR_PARTITION, &[]), topic("paged-1", 0, &[0, 1])],
         vec![topic("paged-1", 0, &[2]), topic("paged-2", 0, &[0])],
         vec![topic("paged-2", 0, &[1])],
     ];

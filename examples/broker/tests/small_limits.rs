@@ -1,6 +1,9 @@
 //! A broker with one fetch session slot, a small `retention.bytes`, and no topic auto-creation.
 
 use super::client::{Client, Failure, batch};
+use super::error_codes::{
+    FETCH_SESSION_ID_NOT_FOUND, OFFSET_OUT_OF_RANGE, UNKNOWN_TOPIC_OR_PARTITION,
+};
 use super::fetcher::Fetcher;
 use super::{Checks, FETCH_VERSION_BY_ID, TestBroker};
 use crate::args::Args;
@@ -24,7 +27,11 @@ pub(super) async fn check(checks: &mut Checks) -> Result<(), Failure> {
     let request = MetadataRequest::default().with_topics(Some(vec![requested]));
     let response = client.call(13, &request).await?;
     let code = response.topics.first().map(|topic| topic.error_code);
-    checks.equal(code, Some(3), "without auto-creation a missing topic stays missing");
+    checks.equal(
+        code,
+        Some(UNKNOWN_TOPIC_OR_PARTITION),
+        "without auto-creation a missing topic stays missing",
+    );
 
     retention(checks, &test_broker, &mut client).await?;
     eviction(checks, &test_broker, &mut client).await?;
@@ -43,10 +50,14 @@ async fn retention(
     for _ in 0..5 {
         client.produce(&topic, 0, batch(&[1], 1_000)?).await?;
     }
-    let reply = fetcher.fetch(&[]).await?;
-    checks.equal(reply.errors(), vec![(0, 1)], "a deleted offset gets OFFSET_OUT_OF_RANGE");
-    let reply = fetcher.fetch(&[(&topic, 0, 3)]).await?;
-    checks.equal(reply.with_records(), vec![0], "the records within the retention stay");
+    let response = fetcher.fetch(&[]).await?;
+    checks.equal(
+        response.errors(),
+        vec![(0, OFFSET_OUT_OF_RANGE)],
+        "a deleted offset gets OFFSET_OUT_OF_RANGE",
+    );
+    let response = fetcher.fetch(&[(&topic, 0, 3)]).await?;
+    checks.equal(response.with_records(), vec![0], "the records within the retention stay");
     let close = fetcher.metadata.next_close_existing();
     fetcher.fetch_with_metadata(close, &[], &[]).await?;
     Ok(())
@@ -65,17 +76,25 @@ async fn eviction(
     consumer.fetch(&requested).await?;
     consumer.max_wait_ms = i32::MAX;
     follower.replica_id = 2;
-    let (left, taken) = tokio::join!(timeout(TIMEOUT, consumer.fetch(&[])), async {
-        sleep(Duration::from_millis(200)).await;
-        follower.fetch(&requested).await
-    });
-    checks.that(taken?.session_id > 0, "a follower's session evicts a consumer's");
-    let left = left.map_err(|_| "the consumer's fetch waits for ever")??;
-    checks.that(left.partitions.is_empty(), "the consumer's delayed fetch completes at once");
-    checks.equal(consumer.fetch(&[]).await?.error, 70, "the evicted session is not found");
+    let (consumer_result, follower_result) =
+        tokio::join!(timeout(TIMEOUT, consumer.fetch(&[])), async {
+            sleep(Duration::from_millis(200)).await;
+            follower.fetch(&requested).await
+        });
+    checks.that(follower_result?.session_id > 0, "a follower's session evicts a consumer's");
+    let consumer_result = consumer_result.map_err(|_| "the consumer's fetch waits for ever")??;
+    checks.that(
+        consumer_result.partitions.is_empty(),
+        "the consumer's delayed fetch completes at once",
+    );
+    checks.equal(
+        consumer.fetch(&[]).await?.error,
+        FETCH_SESSION_ID_NOT_FOUND,
+        "the evicted session is not found",
+    );
     consumer.max_wait_ms = 0;
-    let reply = consumer.fetch_with_metadata(FetchMetadata::INITIAL, &requested, &[]).await?;
-    let ok = reply.error == 0 && reply.session_id == 0 && reply.indexes() == [0];
+    let response = consumer.fetch_with_metadata(FetchMetadata::INITIAL, &requested, &[]).await?;
+    let ok = response.error == 0 && response.session_id == 0 && response.indexes() == [0];
     checks.that(ok, "a consumer is served without a session while the cache is full");
     Ok(())
 }

@@ -1,6 +1,9 @@
 //! Topic administration, and topics that are created or deleted while they are in a fetch session.
 
 use super::client::{Client, Failure, TestTopic, batch};
+use super::error_codes::{
+    INCONSISTENT_TOPIC_ID, INVALID_PARTITIONS, UNKNOWN_TOPIC_ID, UNKNOWN_TOPIC_OR_PARTITION,
+};
 use super::fetcher::Fetcher;
 use super::{Checks, FETCH_VERSION_BY_ID, FETCH_VERSION_BY_NAME, TestBroker};
 use crate::config::ConfigOverrides;
@@ -17,7 +20,7 @@ pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
     let mut client = Client::connect(test_broker.address).await?;
     administration(checks, &mut client).await?;
     created_after_fetch(checks, test_broker, &mut client).await?;
-    unresolved(checks, test_broker, &mut client).await?;
+    unknown_topic_id(checks, test_broker, &mut client).await?;
     recreated_by_id(checks, test_broker, &mut client).await?;
     recreated_by_name(checks, test_broker, &mut client).await?;
     partitions_added(checks, test_broker, &mut client).await
@@ -48,13 +51,13 @@ async fn administration(checks: &mut Checks, client: &mut Client) -> Result<(), 
     let response =
         client.call(13, &MetadataRequest::default().with_topics(Some(vec![nameless]))).await?;
     let found = response.topics.first().and_then(|found| found.name.as_deref());
-    checks.equal(found, Some(&topic.name), "also if the request has an empty name");
+    checks.equal(found, Some(&topic.name), "Metadata finds a topic by its id if the name is empty");
     delete(client, &topic).await?;
     let response = client.call(13, &by_id).await?;
     checks.equal(
         response.topics.first().map(|found| found.error_code),
-        Some(100),
-        "and gets 100 once it is deleted",
+        Some(UNKNOWN_TOPIC_ID),
+        "a deleted topic's id gets UNKNOWN_TOPIC_ID",
     );
 
     let auto = StrBytes::from_static_str("auto");
@@ -62,7 +65,7 @@ async fn administration(checks: &mut Checks, client: &mut Client) -> Result<(), 
     let request = MetadataRequest::default()
         .with_topics(Some(vec![requested]))
         .with_allow_auto_topic_creation(false);
-    for (may_create, expected) in [(false, 3), (true, 0)] {
+    for (may_create, expected) in [(false, UNKNOWN_TOPIC_OR_PARTITION), (true, 0)] {
         let request = request.clone().with_allow_auto_topic_creation(may_create);
         let response = client.call(13, &request).await?;
         let code = response.topics.first().map(|found| found.error_code);
@@ -87,19 +90,19 @@ async fn created_after_fetch(
         let response = fetcher.fetch(&[(&topic, 0, 0)]).await?;
         checks.equal(
             response.errors(),
-            vec![(0, 3)],
-            format_args!("a missing topic gets 3, {round} time"),
+            vec![(0, UNKNOWN_TOPIC_OR_PARTITION)],
+            format_args!("the {round} fetch gets UNKNOWN_TOPIC_OR_PARTITION"),
         );
     }
     client.create("late", 1).await?;
     client.produce(&topic, 0, batch(&[1], 1)?).await?;
     let response = fetcher.fetch(&[]).await?;
-    checks.equal(response.with_records(), vec![0], "and is served once it is created");
+    checks.equal(response.with_records(), vec![0], "the topic is served once it is created");
     Ok(())
 }
 
 /// A topic id is known to the client before the broker has it in its metadata.
-async fn unresolved(
+async fn unknown_topic_id(
     checks: &mut Checks,
     test_broker: &TestBroker,
     client: &mut Client,
@@ -108,10 +111,16 @@ async fn unresolved(
         TestTopic { id: TopicId::from_u128(0xfeed), name: StrBytes::from_static_str("unresolved") };
     let mut fetcher = Fetcher::connect(test_broker.address, FETCH_VERSION_BY_ID).await?;
     let response = fetcher.fetch(&[(&topic, 0, 0)]).await?;
-    let ok = response.error == 0 && response.session_id > 0 && response.errors() == [(0, 100)];
-    checks.that(ok, "an unknown topic id gets 100, in a session");
-    checks.equal(fetcher.fetch(&[]).await?.errors(), vec![(0, 100)], "and again");
-    let created = test_broker.broker.metadata_source.local().unwrap().create_topic_as(
+    let ok = response.error == 0
+        && response.session_id > 0
+        && response.errors() == [(0, UNKNOWN_TOPIC_ID)];
+    checks.that(ok, "an unknown topic id gets UNKNOWN_TOPIC_ID, and a session");
+    checks.equal(
+        fetcher.fetch(&[]).await?.errors(),
+        vec![(0, UNKNOWN_TOPIC_ID)],
+        "the next fetch repeats the error",
+    );
+    let created = test_broker.broker.metadata_source.local().unwrap().create_topic_with_id(
         topic.id,
         &topic.name,
         1,
@@ -120,7 +129,7 @@ async fn unresolved(
     created.map_err(ErrorCode::name)?;
     client.produce(&topic, 0, batch(&[1], 1)?).await?;
     let response = fetcher.fetch(&[]).await?;
-    checks.equal(response.with_records(), vec![0], "and is served once the broker knows it");
+    checks.equal(response.with_records(), vec![0], "the topic is served once its id is known");
     Ok(())
 }
 
@@ -141,13 +150,14 @@ async fn recreated_by_id(
         delete(client, &old).await
     });
     deleted?;
-    let ok = started.elapsed() < Duration::from_secs(5) && response?.errors() == [(0, 3)];
+    let ok = started.elapsed() < Duration::from_secs(5)
+        && response?.errors() == [(0, UNKNOWN_TOPIC_OR_PARTITION)];
     checks.that(ok, "deleting a topic completes a delayed fetch");
     fetcher.max_wait_ms = 0;
     for round in ["reported", "reported again"] {
         checks.equal(
             fetcher.fetch(&[]).await?.errors(),
-            vec![(0, 3)],
+            vec![(0, UNKNOWN_TOPIC_OR_PARTITION)],
             format_args!("a deleted topic is {round}"),
         );
     }
@@ -155,13 +165,15 @@ async fn recreated_by_id(
     client.produce(&new, 0, batch(&[1], 1)?).await?;
     checks.equal(
         fetcher.fetch(&[]).await?.errors(),
-        vec![(0, 103)],
+        vec![(0, INCONSISTENT_TOPIC_ID)],
         "a re-created topic gets INCONSISTENT_TOPIC_ID",
     );
     let response = fetcher.fetch_and_forget(&[(&new, 0, 0)], &[(&old, 0)]).await?;
     let ids: Vec<_> = response.partitions.iter().map(|partition| partition.topic_id).collect();
-    checks
-        .that(ids == [new.id] && response.with_records() == [0], "and is served under its new id");
+    checks.that(
+        ids == [new.id] && response.with_records() == [0],
+        "the topic is served under its new id",
+    );
     Ok(())
 }
 
@@ -176,8 +188,8 @@ async fn recreated_by_name(
     delete(client, &topic).await?;
     checks.equal(
         fetcher.fetch(&[]).await?.errors(),
-        vec![(0, 3)],
-        "a deleted topic in a session that uses names gets 3",
+        vec![(0, UNKNOWN_TOPIC_OR_PARTITION)],
+        "a deleted topic fetched by name gets UNKNOWN_TOPIC_OR_PARTITION",
     );
     let topic = client.create("again-by-name", 1).await?;
     client.produce(&topic, 0, batch(&[1], 1)?).await?;
@@ -197,8 +209,12 @@ async fn partitions_added(
     let topic = client.create("grown", 1).await?;
     let mut fetcher = Fetcher::connect(test_broker.address, FETCH_VERSION_BY_ID).await?;
     let response = fetcher.fetch(&[(&topic, 0, 0), (&topic, 1, 0)]).await?;
-    checks.equal(response.errors(), vec![(0, 0), (1, 3)], "a missing partition gets 3");
-    for (count, expected) in [(1, 37), (2, 0)] {
+    checks.equal(
+        response.errors(),
+        vec![(0, 0), (1, UNKNOWN_TOPIC_OR_PARTITION)],
+        "a missing partition gets UNKNOWN_TOPIC_OR_PARTITION",
+    );
+    for (count, expected) in [(1, INVALID_PARTITIONS), (2, 0)] {
         let requested = CreatePartitionsTopic::default()
             .with_name(topic.name.clone().into())
             .with_count(count)

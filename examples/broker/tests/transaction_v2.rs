@@ -2,6 +2,9 @@
 //! `DescribeTransactions` and `ListTransactions`.
 
 use super::client::{Client, Failure, TestTopic};
+use super::error_codes::{
+    INVALID_PRODUCER_EPOCH, INVALID_REGULAR_EXPRESSION, TRANSACTION_ABORTABLE,
+};
 use super::transactional::TransactionalProducer;
 use super::transactions::{committed_view, fetch_committed};
 use super::{Checks, TestBroker};
@@ -15,32 +18,31 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 
 const MINUTE_MS: i32 = 60_000;
-const NAME: &str = "epochs";
-const INVALID_EPOCH: i16 = 47;
-const ABORTABLE: i16 = 120;
+const TRANSACTIONAL_ID: &str = "epochs";
 
 pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Failure> {
     let mut client = Client::connect(test_broker.address).await?;
     let topic = client.create("epochs", 2).await?;
-    let mut producer = TransactionalProducer::init(test_broker.address, NAME, MINUTE_MS)
-        .await?
-        .with_transaction_v2();
+    let mut producer =
+        TransactionalProducer::init(test_broker.address, TRANSACTIONAL_ID, MINUTE_MS)
+            .await?
+            .with_transaction_v2();
     let id = producer.id;
     checks.equal(producer.write(&topic, 0).await?, (0, 0), "a batch begins a transaction");
     describe_and_verify(checks, &mut client, &topic, &producer).await?;
     let first = (producer.id, producer.epoch);
-    checks.equal(producer.end(true).await?, 0, "it is committed");
+    checks.equal(producer.end(true).await?, 0, "the transaction is committed");
     checks.equal((producer.id, producer.epoch), (id, 1), "the commit bumps the epoch");
     (producer.id, producer.epoch) = first;
     checks.equal(producer.end(true).await?, 0, "a retried EndTxn succeeds");
-    checks.equal((producer.id, producer.epoch), (id, 1), "and gets the same response");
+    checks.equal((producer.id, producer.epoch), (id, 1), "the retry gets the same response");
     (producer.id, producer.epoch, producer.sequence) = (first.0, first.1, 2);
     let late = producer.produce(&topic, 0).await?;
-    checks.equal(late.0, INVALID_EPOCH, "a late batch cannot open a hanging transaction");
+    checks.equal(late.0, INVALID_PRODUCER_EPOCH, "a late batch cannot open a hanging transaction");
 
     (producer.epoch, producer.sequence) = (1, 0);
     checks.equal(producer.end(false).await?, 0, "an abort without a transaction succeeds");
-    checks.equal(producer.epoch, 2, "and bumps the epoch");
+    checks.equal(producer.epoch, 2, "the abort bumps the epoch");
     producer.write(&topic, 0).await?;
     checks.equal(producer.end(false).await?, 0, "the next transaction is aborted");
     let found = committed_view(&fetch_committed(test_broker, &topic).await?);
@@ -68,7 +70,7 @@ async fn describe_and_verify(
             .with_name(topic.name.clone().into())
             .with_partitions(vec![0, 1]);
         let transaction = AddPartitionsToTxnTransaction::default()
-            .with_transactional_id(StrBytes::from_static_str(NAME).into())
+            .with_transactional_id(StrBytes::from_static_str(TRANSACTIONAL_ID).into())
             .with_producer_id(producer.id.into())
             .with_producer_epoch(producer.epoch)
             .with_verify_only(true)
@@ -80,7 +82,7 @@ async fn describe_and_verify(
         let errors: Vec<_> = results.map(|it| it.partition_error_code).collect();
         checks.equal(
             errors,
-            vec![0, ABORTABLE],
+            vec![0, TRANSACTION_ABORTABLE],
             format_args!("AddPartitionsToTxn {version} verifies each partition"),
         );
     }
@@ -90,7 +92,7 @@ async fn describe_and_verify(
 /// Returns the transaction's state, producer epoch and partitions.
 async fn describe(client: &mut Client) -> Result<(String, i16, Vec<(String, Vec<i32>)>), Failure> {
     let request = DescribeTransactionsRequest::default()
-        .with_transactional_ids(vec![StrBytes::from_static_str(NAME).into()]);
+        .with_transactional_ids(vec![StrBytes::from_static_str(TRANSACTIONAL_ID).into()]);
     let response = client.call(0, &request).await?;
     let state = response.transaction_states.first().ok_or("no transaction is described")?;
     let topics = state.topics.iter().map(|it| (it.topic.to_string(), it.partitions.clone()));
@@ -104,7 +106,7 @@ async fn add_offsets(
     producer: &TransactionalProducer,
 ) -> Result<(), Failure> {
     let request = AddOffsetsToTxnRequest::default()
-        .with_transactional_id(StrBytes::from_static_str(NAME).into())
+        .with_transactional_id(StrBytes::from_static_str(TRANSACTIONAL_ID).into())
         .with_producer_id(producer.id.into())
         .with_producer_epoch(producer.epoch)
         .with_group_id(StrBytes::from_static_str("group").into());
@@ -128,15 +130,18 @@ async fn list_transactions(checks: &mut Checks, client: &mut Client) -> Result<(
         let response = client.call(version, &open).await?;
         let ids: Vec<_> = { response.transaction_states.iter() }
             .map(|it| it.transactional_id.to_string())
-            .filter(|id| id == NAME)
+            .filter(|id| id == TRANSACTIONAL_ID)
             .collect();
         checks.equal(ids.len(), 1, format_args!("ListTransactions {version} filters by state"));
         let unknown: Vec<_> = response.unknown_state_filters.iter().map(|it| &**it).collect();
         checks.equal(unknown, vec!["Paused"], "unknown state filters are reported");
     }
-    for (pattern, error, count) in
-        [("epo.*", 0, 1), ("epo", 0, 0), ("(", 128, 0), ("e)|(b", 128, 0)]
-    {
+    for (pattern, error, count) in [
+        ("epo.*", 0, 1),
+        ("epo", 0, 0),
+        ("(", INVALID_REGULAR_EXPRESSION, 0),
+        ("e)|(b", INVALID_REGULAR_EXPRESSION, 0),
+    ] {
         let pattern = StrBytes::from_static_str(pattern);
         let requested = all.clone().with_transactional_id_pattern(Some(pattern.clone()));
         let response = client.call(2, &requested).await?;

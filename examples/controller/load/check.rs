@@ -12,7 +12,7 @@ use kafka_protocol::protocol::StrBytes;
 
 /// The last version of `Fetch` that has topic names. For such a fetch, a node serves the records of
 /// its state machine.
-const VERSION: i16 = 12;
+const FETCH_VERSION: i16 = 12;
 
 /// The `max_bytes` of each fetch.
 const FETCH_MAX_BYTES: i32 = 4 << 20;
@@ -59,7 +59,7 @@ async fn fetch(client: &mut Client, offset: usize) -> Result<PartitionData, Fail
         .with_topic(StrBytes::from_static_str(METADATA_TOPIC).into())
         .with_partitions(vec![partition]);
     let request = FetchRequest::default().with_max_bytes(FETCH_MAX_BYTES).with_topics(vec![topic]);
-    let response = client.call(VERSION, &request).await?;
+    let response = client.call(FETCH_VERSION, &request).await?;
     let mut partitions = response.responses.into_iter().flat_map(|topic| topic.partitions);
     let partition = partitions.next().ok_or("the response has no partition")?;
     match partition.error_code {

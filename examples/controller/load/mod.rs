@@ -21,7 +21,7 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the nodes may take to catch up at the end.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The version of `DescribeCluster`, and the endpoint type of controllers.
+/// The version of `DescribeCluster` that is sent, and the endpoint type of controllers (KIP-919).
 const DESCRIBE_CLUSTER_VERSION: i16 = 1;
 const CONTROLLER_ENDPOINT_TYPE: i8 = 2;
 
@@ -30,19 +30,19 @@ pub(crate) async fn run(nodes: &BootstrapServers, records: u64) -> Result<bool, 
     let nodes: Vec<Address> = nodes.iter().map(|(_, address)| address.clone()).collect();
     let start = Instant::now();
     let run = LoadRun::start(nodes.clone(), SystemRandom::new().next_u64(), WRITERS);
-    let (mut last, mut since) = (0, Instant::now());
-    while last < records && since.elapsed() < STALL_TIMEOUT {
+    let (mut last_count, mut last_progress) = (0, Instant::now());
+    while last_count < records && last_progress.elapsed() < STALL_TIMEOUT {
         sleep(Duration::from_millis(50)).await;
         let acknowledged = run.acknowledged();
-        if acknowledged > last {
-            (last, since) = (acknowledged, Instant::now());
+        if acknowledged > last_count {
+            (last_count, last_progress) = (acknowledged, Instant::now());
         }
     }
     let histories = run.stop().await;
     let acknowledged: usize = histories.iter().map(|history| history.acknowledged.len()).sum();
     let seconds = start.elapsed().as_secs_f64();
     print_line(&format!("{acknowledged} records acknowledged in {seconds:.1} s"));
-    if last < records {
+    if last_count < records {
         print_line(&format!("FAILED  nothing was acknowledged for {} s", STALL_TIMEOUT.as_secs()));
         return Ok(false);
     }
@@ -66,12 +66,12 @@ pub(crate) async fn run(nodes: &BootstrapServers, records: u64) -> Result<bool, 
 pub(crate) async fn check_nodes(
     nodes: &[Address],
     histories: &[WriterHistory],
-    time: Duration,
+    timeout: Duration,
 ) -> Result<usize, Failure> {
     let start = Instant::now();
     loop {
         match check_once(nodes, histories).await {
-            Err(_) if start.elapsed() < time => sleep(Duration::from_millis(100)).await,
+            Err(_) if start.elapsed() < timeout => sleep(Duration::from_millis(100)).await,
             outcome => return outcome,
         }
     }

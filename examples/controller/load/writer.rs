@@ -18,7 +18,7 @@ use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
 /// The version of `Produce` that is sent.
-const VERSION: i16 = 12;
+const PRODUCE_VERSION: i16 = 12;
 
 /// The number of records per append.
 const RECORDS_PER_APPEND: u64 = 20;
@@ -53,15 +53,17 @@ struct Shared {
 
 impl LoadRun {
     /// Runs this many writers against the leader of these nodes.
-    pub(crate) fn start(nodes: Vec<Address>, run: u64, writers: usize) -> Self {
+    pub(crate) fn start(nodes: Vec<Address>, run_id: u64, writers: usize) -> Self {
         let shared = Arc::new(Shared {
             nodes: Mutex::new(nodes),
             is_stopped: AtomicBool::new(false),
             acknowledged: AtomicU64::new(0),
         });
         let spawn = |writer| {
-            let history =
-                WriterHistory { prefix: format!("{run:016x}/{writer}/"), acknowledged: Vec::new() };
+            let history = WriterHistory {
+                prefix: format!("{run_id:016x}/{writer}/"),
+                acknowledged: Vec::new(),
+            };
             tokio::spawn(write(Arc::clone(&shared), history))
         };
         let writers = (0..writers).map(spawn).collect();
@@ -123,7 +125,7 @@ async fn append(
     let mut batch = Vec::new();
     let values = numbers.map(|number| format!("{prefix}{number}"));
     encode_data_batch(0, -1, Timestamp::from_millis(0), values, &mut batch)?;
-    let response = client.call(VERSION, &request(batch.into())).await?;
+    let response = client.call(PRODUCE_VERSION, &request(batch.into())).await?;
     let mut partitions = response.responses.iter().flat_map(|topic| &topic.partition_responses);
     match partitions.next().map(|partition| partition.error_code) {
         Some(0) => Ok(()),

@@ -1,4 +1,4 @@
-//! The state machine that the log feeds: it keeps every record, in order.
+//! The state machine that committed records are applied to. It keeps every record, in order.
 //!
 //! A real state machine keeps only the state that results from the records. This one lets tests
 //! check that no record was lost, duplicated or reordered. Its snapshot contains all records. That

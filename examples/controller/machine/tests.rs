@@ -41,9 +41,9 @@ fn control_records_are_skipped() {
 #[test]
 fn a_repeated_batch_is_skipped() {
     let mut machine = with_records(&[b"one".to_vec()]);
-    let mut again = Vec::new();
-    encode_data_batch(1, 1, NOW, ["one"], &mut again).unwrap();
-    machine.apply(&MetadataBatches::new(&again).next().unwrap().unwrap()).unwrap();
+    let mut duplicate = Vec::new();
+    encode_data_batch(1, 1, NOW, ["one"], &mut duplicate).unwrap();
+    machine.apply(&MetadataBatches::new(&duplicate).next().unwrap().unwrap()).unwrap();
     assert_eq!((machine.records().len(), machine.next_offset()), (1, 2));
 }
 

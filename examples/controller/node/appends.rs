@@ -6,7 +6,7 @@
 //! client has to check.
 
 use super::requests::send_response;
-use super::{METADATA_ID, METADATA_TOPIC, Node};
+use super::{METADATA_TOPIC, METADATA_TOPIC_ID, Node};
 use bytes::Bytes;
 
 use kafka_coordination::kraft::{Replica, ReplicaAppendError, ReplicaRole};
@@ -22,34 +22,42 @@ use std::collections::VecDeque;
 use tokio::sync::oneshot;
 
 /// The first version of `Produce` that names topics by id.
-const FIRST_BY_ID: i16 = 13;
+const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 13;
 
 /// Appends that wait until they are committed; a connection has at most one.
 #[derive(Debug, Default)]
-pub(super) struct Appends(VecDeque<Append>);
+pub(super) struct PendingAppends(VecDeque<PendingAppend>);
 
 #[derive(Debug)]
-struct Append {
+struct PendingAppend {
     epoch: i32,
     base_offset: i64,
     last_offset: i64,
-    to: ReplyTo,
+    reply_to: ReplyTo,
     reply: oneshot::Sender<Bytes>,
 }
 
 impl Node {
     pub(super) fn handle_produce(
         &mut self,
-        to: ReplyTo,
+        reply_to: ReplyTo,
         request: &ProduceRequest,
         reply: oneshot::Sender<Bytes>,
     ) {
-        match self.append_records(to.version(), request) {
+        match self.append_records(reply_to.version(), request) {
             Ok((base_offset, last_offset)) => {
                 let epoch = self.replica.epoch();
-                self.appends.0.push_back(Append { epoch, base_offset, last_offset, to, reply });
+                self.appends.0.push_back(PendingAppend {
+                    epoch,
+                    base_offset,
+                    last_offset,
+                    reply_to,
+                    reply,
+                });
             }
-            Err(error) => send_response(reply, to.encode(&response(&self.replica, error, -1))),
+            Err(error) => {
+                send_response(reply, reply_to.encode(&response(&self.replica, error, -1)));
+            }
         }
     }
 
@@ -63,10 +71,10 @@ impl Node {
             return Err(ErrorCode::InvalidRequiredAcks);
         }
         let [topic] = request.topic_data.as_slice() else { return Err(ErrorCode::InvalidRequest) };
-        let is_metadata = if version < FIRST_BY_ID {
+        let is_metadata = if version < FIRST_VERSION_WITH_TOPIC_IDS {
             topic.name.as_str() == METADATA_TOPIC
         } else {
-            topic.topic_id == METADATA_ID
+            topic.topic_id == METADATA_TOPIC_ID
         };
         let [partition] = topic.partition_data.as_slice() else {
             return Err(ErrorCode::InvalidRequest);
@@ -84,7 +92,7 @@ impl Node {
     }
 }
 
-impl Appends {
+impl PendingAppends {
     /// Responds to the committed appends, and fails the appends of an epoch in which this node is
     /// no longer the leader.
     pub(super) fn complete_appends(&mut self, replica: &Replica) {
@@ -99,7 +107,7 @@ impl Appends {
                 return;
             };
             if let Some(append) = self.0.pop_front() {
-                send_response(append.reply, append.to.encode(&response));
+                send_response(append.reply, append.reply_to.encode(&response));
             }
         }
     }
@@ -148,7 +156,7 @@ fn response(replica: &Replica, error: ErrorCode, base_offset: i64) -> ProduceRes
         .with_current_leader(leader);
     let topic = TopicProduceResponse::default()
         .with_name(StrBytes::from_static_str(METADATA_TOPIC).into())
-        .with_topic_id(METADATA_ID)
+        .with_topic_id(METADATA_TOPIC_ID)
         .with_partition_responses(vec![partition]);
     ProduceResponse::default().with_responses(vec![topic])
 }

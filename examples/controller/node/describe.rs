@@ -16,7 +16,7 @@ use kafka_protocol::protocol::StrBytes;
 use serde_json::json;
 
 /// The first version of `ApiVersions` with features.
-const FIRST_WITH_FEATURES: i16 = 3;
+const FIRST_VERSION_WITH_FEATURES: i16 = 3;
 
 /// The endpoint type of controllers (KIP-919).
 const CONTROLLER_ENDPOINT_TYPE: i8 = 2;
@@ -29,7 +29,8 @@ impl Node {
             .with_name(StrBytes::from_static_str(KRAFT_VERSION))
             .with_min_version_level(level)
             .with_max_version_level(level);
-        let finalized = Some(finalized).filter(|_| version >= FIRST_WITH_FEATURES && level > 0);
+        let finalized =
+            Some(finalized).filter(|_| version >= FIRST_VERSION_WITH_FEATURES && level > 0);
         api_versions_response(api::versions(), SupportedVersions::ALL, version)
             .with_finalized_features_epoch(self.replica.log().high_watermark())
             .with_finalized_features(finalized.into_iter().collect())
@@ -77,7 +78,7 @@ impl Node {
     }
 
     /// Returns the node's state as JSON, which is printed on SIGUSR1.
-    pub(super) fn report(&self) -> String {
+    pub(super) fn state_json(&self) -> String {
         let (replica, log) = (&self.replica, self.replica.log());
         let voters: Vec<_> = replica.control_log().voters().ids().collect();
         let snapshots: Vec<_> = log.snapshots().iter().map(ToString::to_string).collect();
@@ -91,7 +92,7 @@ impl Node {
             "log_end": log.end_offset(),
             "high_watermark": log.high_watermark(),
             "snapshots": snapshots,
-            "records": self.machine.records().len(),
+            "records": self.state_machine.records().len(),
         });
         report.to_string()
     }

@@ -1,4 +1,4 @@
-//! Executes the replica's effects: the I/O that it requests from its host.
+//! Executes the replica's effects: the I/O that it requests from the program that embeds it.
 //!
 //! Each effect is complete before the next one is polled: a vote is on the disk before its response
 //! is sent.
@@ -12,7 +12,7 @@ use kafka_coordination::kraft::log::{MetadataBatches, OffsetAndEpoch, encode_log
 use kafka_coordination::kraft::message::LogBatch;
 
 /// The maximum number of log bytes that are read for the state machine at a time.
-const DELIVERY_BYTES: usize = 1 << 20;
+const MAX_APPLY_BYTES: usize = 1 << 20;
 
 impl Node {
     pub(super) fn execute_effect(&mut self, effect: ReplicaEffect) -> Result<(), Failure> {
@@ -31,12 +31,12 @@ impl Node {
                 let end_offset = self.disk.log.truncate(end_offset)?;
                 self.replica.truncated(end_offset, &mut self.random, self.clock.monotonic());
             }
-            ReplicaEffect::OpenSnapshot(id) => self.disk.snapshots.open_part(id)?,
-            ReplicaEffect::WriteSnapshot(bytes) => self.disk.snapshots.write_part(&bytes)?,
-            ReplicaEffect::DropSnapshot => self.disk.snapshots.drop_part()?,
-            ReplicaEffect::InstallSnapshot(id) => self.install(id)?,
-            ReplicaEffect::Deliver { from, to } => self.deliver(from, to)?,
-            ReplicaEffect::LoadSnapshot(id) => self.load(id)?,
+            ReplicaEffect::OpenSnapshot(id) => self.disk.snapshots.begin_receiving(id)?,
+            ReplicaEffect::WriteSnapshot(bytes) => self.disk.snapshots.write_chunk(&bytes)?,
+            ReplicaEffect::DropSnapshot => self.disk.snapshots.discard_partial()?,
+            ReplicaEffect::InstallSnapshot(id) => self.install_snapshot(id)?,
+            ReplicaEffect::Deliver { from, to } => self.apply_committed(from, to)?,
+            ReplicaEffect::LoadSnapshot(id) => self.load_snapshot(id)?,
             ReplicaEffect::LeaderChanged { leader_id: Some(leader_id), epoch } => {
                 print_line(&format!("leader {leader_id} in epoch {epoch}"));
             }
@@ -61,10 +61,10 @@ impl Node {
     }
 
     /// Installs a fetched snapshot. If it is valid and ahead of the log, it replaces the log.
-    fn install(&mut self, id: OffsetAndEpoch) -> Result<(), Failure> {
-        let records = self.disk.snapshots.complete_part()?;
+    fn install_snapshot(&mut self, id: OffsetAndEpoch) -> Result<(), Failure> {
+        let records = self.disk.snapshots.finish_receiving()?;
         if self.replica.log().is_behind(id) {
-            self.disk.restart_at(id)?;
+            self.disk.truncate_fully_and_start_at(id)?;
         }
         let now = self.clock.monotonic();
         self.replica.snapshot_installed(id, records, &mut self.random, now);
@@ -74,25 +74,25 @@ impl Node {
     /// Loads a snapshot into the state machine. The bootstrap checkpoint is skipped: its records
     /// were never committed, so the first leader has to append them, and this state machine has no
     /// bootstrap records.
-    fn load(&mut self, id: OffsetAndEpoch) -> Result<(), Failure> {
+    fn load_snapshot(&mut self, id: OffsetAndEpoch) -> Result<(), Failure> {
         if id != OffsetAndEpoch::BOOTSTRAP {
             let bytes = self.disk.snapshots.read(id)?;
-            self.machine.load(id, &bytes).map_err(|error| error.to_string())?;
+            self.state_machine.load(id, &bytes).map_err(|error| error.to_string())?;
         }
         self.replica.applied(id.offset, &mut self.random, self.clock.monotonic());
         Ok(())
     }
 
-    fn deliver(&mut self, from: i64, to: i64) -> Result<(), Failure> {
+    fn apply_committed(&mut self, from: i64, to: i64) -> Result<(), Failure> {
         let mut next = from;
         while next < to {
-            let bytes: Bytes = self.disk.log.read(next, DELIVERY_BYTES)?;
+            let bytes: Bytes = self.disk.log.read(next, MAX_APPLY_BYTES)?;
             for batch in MetadataBatches::new(&bytes) {
                 let batch = batch?;
                 if batch.base_offset >= to {
                     break;
                 }
-                self.machine.apply(&batch).map_err(|error| error.to_string())?;
+                self.state_machine.apply(&batch).map_err(|error| error.to_string())?;
                 next = batch.last_offset.saturating_add(1);
             }
             if bytes.is_empty() {

@@ -13,7 +13,7 @@ use kafka_protocol::protocol::StrBytes;
 pub(super) const KRAFT_VERSION: &str = "kraft.version";
 
 /// The last version of the response that has a result for each feature.
-const LAST_WITH_RESULTS: i16 = 1;
+const LAST_VERSION_WITH_RESULTS: i16 = 1;
 
 /// The `UpgradeType` of an upgrade. Types 2 and 3 are the safe and the unsafe downgrade.
 const UPGRADE: i8 = 1;
@@ -32,7 +32,7 @@ impl Node {
                 Ok(()) => (ErrorCode::None, None),
                 Err((error, message)) => (error, Some(StrBytes::from_string(message))),
             };
-            if version > LAST_WITH_RESULTS || error == ErrorCode::NotController {
+            if version > LAST_VERSION_WITH_RESULTS || error == ErrorCode::NotController {
                 // The first error becomes the top-level error.
                 if !error.is_none() {
                     return response.with_error_code(error.code()).with_error_message(message);

@@ -21,7 +21,7 @@ use crate::peers::Peers;
 use crate::print_line;
 use crate::random::SystemRandom;
 use crate::storage::Disk;
-use appends::Appends;
+use appends::PendingAppends;
 use bytes::Bytes;
 use kafka_coordination::RequestId;
 use kafka_coordination::kraft::message::Response;
@@ -40,7 +40,7 @@ use uuid::Uuid;
 pub(crate) const METADATA_TOPIC: &str = "__cluster_metadata";
 
 /// The topic id of the metadata log.
-const METADATA_ID: Uuid = Uuid::from_u128(1);
+const METADATA_TOPIC_ID: Uuid = Uuid::from_u128(1);
 
 /// How long a leader may take to resign at a shutdown, in milliseconds.
 const SHUTDOWN_TIMEOUT_MS: u32 = 5_000;
@@ -52,7 +52,7 @@ pub(crate) enum Input {
     Request(Request),
     /// The response to an outbound request, or its failure.
     Response(Correlation, Response),
-    /// Print the state.
+    /// Print the node's state as JSON.
     PrintStats,
     /// Resign and exit.
     ShutDown,
@@ -71,7 +71,7 @@ pub(crate) struct Request {
 pub(crate) struct Node {
     replica: Replica,
     disk: Disk,
-    machine: StateMachine,
+    state_machine: StateMachine,
     peers: Peers,
     clock: SystemClock,
     random: SystemRandom,
@@ -79,10 +79,10 @@ pub(crate) struct Node {
     listener: ListenerName,
     /// The number of records between snapshots; 0 disables snapshots.
     snapshot_records: u64,
-    next_request: u64,
+    next_request_id: u64,
     /// Requests that await the replica's response; at most one per connection.
     pending_requests: HashMap<RequestId, PendingRequest>,
-    appends: Appends,
+    appends: PendingAppends,
     /// `Some` once the shutdown has completed: whether it was graceful.
     shutdown_result: Option<bool>,
 }
@@ -94,10 +94,10 @@ impl Node {
     /// The disk fails, or the replica has a fatal error.
     pub(crate) fn run(mut self, inputs: mpsc::Receiver<Input>) -> Result<(), Failure> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
-        runtime.block_on(self.drive(inputs))
+        runtime.block_on(self.event_loop(inputs))
     }
 
-    async fn drive(&mut self, mut inputs: mpsc::Receiver<Input>) -> Result<(), Failure> {
+    async fn event_loop(&mut self, mut inputs: mpsc::Receiver<Input>) -> Result<(), Failure> {
         self.execute_effects()?;
         loop {
             // First the timeout, then one input, so that neither starves the other.
@@ -115,14 +115,14 @@ impl Node {
                     Some(input) => self.handle_input(input),
                     None => return Ok(()),
                 },
-                () = self.wait() => {}
+                () = self.sleep_until_deadline() => {}
             }
             self.execute_effects()?;
         }
     }
 
     /// Waits for the replica's next deadline.
-    async fn wait(&self) {
+    async fn sleep_until_deadline(&self) {
         match self.replica.next_deadline() {
             Some(deadline) => {
                 let wait_ms = deadline.millis_since(self.clock.monotonic());
@@ -139,7 +139,7 @@ impl Node {
             Input::Response(correlation, response) => {
                 self.replica.handle_response(correlation, response, &mut self.random, now);
             }
-            Input::PrintStats => print_line(&format!("state {}", self.report())),
+            Input::PrintStats => print_line(&format!("state {}", self.state_json())),
             Input::ShutDown => self.replica.shut_down(SHUTDOWN_TIMEOUT_MS, now),
         }
     }

@@ -1,6 +1,6 @@
 //! Reads of the state machine, which Kafka's controllers do not serve: `Fetch` by the topic's name.
 //!
-//! Every node serves it from its own state machine. Offsets do not count control records.
+//! Every node serves such a fetch from its own state machine. Offsets do not count control records.
 
 use super::{METADATA_TOPIC, Node};
 use crate::api;
@@ -14,8 +14,8 @@ use kafka_protocol::protocol::StrBytes;
 const MAX_READ_BYTES: usize = 1 << 20;
 
 impl Node {
-    pub(super) fn read_machine(&self, request: &FetchRequest) -> FetchResponse {
-        let records = self.machine.records();
+    pub(super) fn read_state_machine(&self, request: &FetchRequest) -> FetchResponse {
+        let records = self.state_machine.records();
         let count = i64::try_from(records.len()).unwrap_or(i64::MAX);
         let mut partition = PartitionData::default()
             .with_high_watermark(count)
@@ -36,7 +36,7 @@ impl Node {
         let offset =
             api::metadata_fetch_offset(request).ok_or(ErrorCode::UnknownTopicOrPartition)?;
         let first = usize::try_from(offset).map_err(|_| ErrorCode::OffsetOutOfRange)?;
-        let rest = self.machine.records().get(first..).ok_or(ErrorCode::OffsetOutOfRange)?;
+        let rest = self.state_machine.records().get(first..).ok_or(ErrorCode::OffsetOutOfRange)?;
         let mut size = 0;
         let fits = |record: &&bytes::Bytes| {
             let is_first = size == 0;

@@ -15,7 +15,7 @@ const MAX_READ_BYTES: usize = 8 << 20;
 /// A request that awaits the replica's response.
 #[derive(Debug)]
 pub(super) struct PendingRequest {
-    pub(super) to: ReplyTo,
+    pub(super) reply_to: ReplyTo,
     pub(super) reply: oneshot::Sender<Bytes>,
 }
 
@@ -39,14 +39,14 @@ impl Node {
                     Some(ReadSnapshot { snapshot, position, length, .. }) => {
                         let position = u64::try_from(position)?;
                         let length = length.min(MAX_READ_BYTES);
-                        self.disk.snapshots.read_part(snapshot, position, length)?
+                        self.disk.snapshots.read_chunk(snapshot, position, length)?
                     }
                     None => Bytes::new(),
                 }
             }
             _ => Bytes::new(),
         };
-        send_response(pending.reply, pending.to.encode_reply(reply, bytes));
+        send_response(pending.reply, pending.reply_to.encode_reply(reply, bytes));
         Ok(())
     }
 }

@@ -20,29 +20,32 @@ impl Node {
         let Request { body, reply } = request;
         match body {
             Body::Quorum(received) => self.handle_raft_request(&received, reply),
-            Body::Other(to, request) => match &*request {
-                RequestKind::Produce(request) => self.handle_produce(to, request, reply),
-                request => send_response(reply, self.handle_other(&to, request)),
+            Body::Other(reply_to, request) => match &*request {
+                RequestKind::Produce(request) => self.handle_produce(reply_to, request, reply),
+                request => send_response(reply, self.handle_other(&reply_to, request)),
             },
         }
     }
 
     fn handle_raft_request(&mut self, received: &Received, reply: oneshot::Sender<Bytes>) {
-        let to = received.reply_to();
+        let reply_to = received.reply_to();
         let listener = self.listener.clone();
         let Ok(requested) = received.asked(&listener) else {
-            return send_response(reply, to.encode_error(ErrorCode::InvalidRequest));
+            return send_response(reply, reply_to.encode_error(ErrorCode::InvalidRequest));
         };
         let now = self.clock.monotonic();
-        let id = RequestId(self.next_request);
+        let id = RequestId(self.next_request_id);
         match requested {
             Asked::ApiVersions => {
-                return send_response(reply, to.encode(&self.api_versions(to.version())));
+                return send_response(
+                    reply,
+                    reply_to.encode(&self.api_versions(reply_to.version())),
+                );
             }
             Asked::DescribeQuorum(request) => {
-                let description = self.describe_quorum(to.version());
+                let description = self.describe_quorum(reply_to.version());
                 let response = describe_quorum_response(request, description.as_ref());
-                return send_response(reply, to.encode(&response));
+                return send_response(reply, reply_to.encode(&response));
             }
             Asked::Vote(header, request) => {
                 self.replica.handle_vote(id, &header, &request, &mut self.random, now);
@@ -79,21 +82,25 @@ impl Node {
             // Requests that a later version of the crate adds are not served.
             _ => return,
         }
-        self.next_request = self.next_request.wrapping_add(1);
-        self.pending_requests.insert(id, PendingRequest { to: to.clone(), reply });
+        self.next_request_id = self.next_request_id.wrapping_add(1);
+        self.pending_requests.insert(id, PendingRequest { reply_to: reply_to.clone(), reply });
     }
 
-    fn handle_other(&mut self, to: &ReplyTo, request: &RequestKind) -> Result<Bytes, WireError> {
+    fn handle_other(
+        &mut self,
+        reply_to: &ReplyTo,
+        request: &RequestKind,
+    ) -> Result<Bytes, WireError> {
         match request {
             RequestKind::DescribeCluster(request) => {
-                to.encode(&self.describe_cluster(to.version(), request))
+                reply_to.encode(&self.describe_cluster(reply_to.version(), request))
             }
             RequestKind::UpdateFeatures(request) => {
-                to.encode(&self.update_features(to.version(), request))
+                reply_to.encode(&self.update_features(reply_to.version(), request))
             }
-            RequestKind::Fetch(request) => to.encode(&self.read_machine(request)),
-            // No other API passes the decoder.
-            _ => to.encode_error(ErrorCode::UnsupportedVersion),
+            RequestKind::Fetch(request) => reply_to.encode(&self.read_state_machine(request)),
+            // `api::decode` rejects all other APIs.
+            _ => reply_to.encode_error(ErrorCode::UnsupportedVersion),
         }
     }
 }

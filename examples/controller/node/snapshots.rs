@@ -8,11 +8,11 @@ impl Node {
     /// Takes a snapshot once there are enough records after the last one. The log is kept from the
     /// previous snapshot on, so that a follower that is slightly behind need not fetch a snapshot.
     pub(super) fn maybe_snapshot(&mut self) -> Result<(), Failure> {
-        let offset = self.machine.next_offset();
+        let offset = self.state_machine.next_offset();
         let ids = self.disk.snapshots.ids();
         let last = ids.last().copied().unwrap_or(OffsetAndEpoch::BOOTSTRAP);
-        let due = last.offset.saturating_add_unsigned(self.snapshot_records);
-        if self.snapshot_records == 0 || offset < due {
+        let next_snapshot_offset = last.offset.saturating_add_unsigned(self.snapshot_records);
+        if self.snapshot_records == 0 || offset < next_snapshot_offset {
             return Ok(());
         }
         let Some(batch) = self.disk.log.batch_before(offset) else { return Ok(()) };
@@ -22,7 +22,7 @@ impl Node {
             return Ok(());
         }
         let header = self.replica.control_log().snapshot_header(offset, timestamp)?;
-        let bytes = self.machine.snapshot(&header, epoch, self.clock.timestamp())?;
+        let bytes = self.state_machine.snapshot(&header, epoch, self.clock.timestamp())?;
         self.disk.snapshots.write(id, &bytes)?;
         self.replica.snapshot_made(id);
         if last != OffsetAndEpoch::BOOTSTRAP && self.replica.delete_before(last) {

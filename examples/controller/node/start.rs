@@ -6,7 +6,7 @@ use crate::machine::StateMachine;
 use crate::peers::{Context, Peers};
 use crate::print_line;
 use crate::random::SystemRandom;
-use crate::storage::{Disk, Identity, InitialVoters, Meta, Recovered};
+use crate::storage::{Disk, Identity, InitialVoters, MetaProperties, Recovered};
 use kafka_coordination::kraft::message::Node as Address;
 use kafka_coordination::kraft::voters::{
     Endpoint, Endpoints, ListenerName, SupportedVersions, VoterSet,
@@ -35,7 +35,7 @@ impl Node {
         let root = args.data_dir.as_deref().ok_or("--data-dir is missing")?;
         let listener = ListenerName::normalised(&args.listener)?;
         let advertised = match &args.advertised {
-            Some(at) => Endpoint::new(listener.clone(), at.host.clone(), at.port),
+            Some(address) => Endpoint::new(listener.clone(), address.host.clone(), address.port),
             None => Endpoint::new(listener.clone(), address.ip().to_string(), address.port()),
         };
         let is_wildcard = advertised.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified());
@@ -50,7 +50,7 @@ impl Node {
             cluster_id: args.cluster_id.clone(),
             advertised: advertised.clone(),
         };
-        let first = InitialVoters {
+        let initial_voters = InitialVoters {
             quorum: args.initial_quorum.clone(),
             voters: args.voters.clone(),
             bootstrap: args.bootstrap.clone(),
@@ -59,12 +59,14 @@ impl Node {
         let mut random = SystemRandom::new();
         let voters = args.voters.to_voter_set(&listener)?;
         let now = clock.timestamp();
-        let recovered = Disk::open(root, &identity, &first, voters, now, &mut random)?;
-        let Recovered { meta, disk, storage, bytes_cut } = recovered;
-        let Meta { cluster_id, directory_id, .. } = meta;
+        let recovered = Disk::open(root, &identity, &initial_voters, voters, now, &mut random)?;
+        let Recovered { meta, disk, storage, truncated_bytes } = recovered;
+        let MetaProperties { cluster_id, directory_id, .. } = meta;
         print_line(&format!("node {node_id} of cluster {cluster_id}, directory {directory_id}"));
-        if bytes_cut > 0 {
-            print_line(&format!("cut {bytes_cut} bytes off the log that were no whole batch"));
+        if truncated_bytes > 0 {
+            print_line(&format!(
+                "cut {truncated_bytes} bytes off the log that were no whole batch"
+            ));
         }
 
         let quorum = QuorumConfig {
@@ -90,16 +92,16 @@ impl Node {
         Ok(Self {
             replica,
             disk,
-            machine: StateMachine::default(),
+            state_machine: StateMachine::default(),
             peers,
             clock,
             random,
             cluster_id,
             listener,
             snapshot_records: args.snapshot_records,
-            next_request: 0,
+            next_request_id: 0,
             pending_requests: HashMap::new(),
-            appends: super::Appends::default(),
+            appends: super::PendingAppends::default(),
             shutdown_result: None,
         })
     }
@@ -109,10 +111,10 @@ impl Node {
 fn bootstrap(args: &Args, storage: &Storage, listener: &ListenerName) -> Vec<Address> {
     if !args.bootstrap.is_empty() {
         let addresses = args.bootstrap.iter();
-        let node = |(id, at): (i32, &kafka_coordination::kraft::format::Address)| Address {
+        let node = |(id, address): (i32, &kafka_coordination::kraft::format::Address)| Address {
             id,
-            host: at.host.clone(),
-            port: at.port,
+            host: address.host.clone(),
+            port: address.port,
         };
         return addresses.map(node).collect();
     }

@@ -19,7 +19,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until, timeout};
 
 /// The largest response that is accepted. It must exceed the largest batch of the log, 8 MiB.
-const MAX_RESPONSE: usize = 64 << 20;
+const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
 /// How long a connection may be idle before its task ends.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
@@ -119,13 +119,13 @@ impl Connection {
             Some(open) => open,
             None => self.connect().await?,
         };
-        let sent = open.encode(&self.context, request);
-        let (sent, bytes) = match sent {
-            Ok(sent) => sent,
+        let encoded = open.encode(&self.context, request);
+        let (header, bytes) = match encoded {
+            Ok(pair) => pair,
             Err(error) => return Ok((open, Response::Failed(error))),
         };
         let result = open.exchange(&bytes).await?;
-        let response = decode_answer(sent, result, &self.context.listener)?;
+        let response = decode_answer(header, result, &self.context.listener)?;
         Ok((open, response))
     }
 
@@ -139,10 +139,10 @@ impl Connection {
         // A peer that does not support this `ApiVersions` version returns the version to retry with
         // (KIP-35).
         for _ in 0..2 {
-            let sent = open.encode(&self.context, &Request::ApiVersions);
-            let (sent, bytes) = sent.map_err(ErrorCode::name)?;
+            let encoded = open.encode(&self.context, &Request::ApiVersions);
+            let (header, bytes) = encoded.map_err(ErrorCode::name)?;
             let response = open.exchange(&bytes).await?;
-            let (error, versions) = PeerVersions::decode(sent, response)?;
+            let (error, versions) = PeerVersions::decode(header, response)?;
             open.versions = versions;
             match error {
                 ErrorCode::None => return Ok(open),
@@ -183,7 +183,7 @@ impl OpenConnection {
 
     async fn exchange(&mut self, bytes: &[u8]) -> Result<Bytes, Failure> {
         frame::write(&mut self.stream, bytes).await?;
-        let response = frame::read(&mut self.stream, MAX_RESPONSE).await?;
+        let response = frame::read(&mut self.stream, MAX_RESPONSE_BYTES).await?;
         Ok(response.ok_or("the peer has closed the connection")?)
     }
 }

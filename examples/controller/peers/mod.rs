@@ -1,4 +1,4 @@
-//! Connections to other nodes: one for each, with one request in flight.
+//! Connections to other nodes: one per node, with at most one request in flight.
 
 mod connection;
 

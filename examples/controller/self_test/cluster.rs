@@ -109,7 +109,7 @@ impl Cluster {
     fn servers(&self) -> String {
         let addresses = self.addresses();
         let servers: Vec<_> =
-            addresses.iter().map(|at| format!("{}:{}", at.host, at.port)).collect();
+            addresses.iter().map(|address| format!("{}:{}", address.host, address.port)).collect();
         servers.join(",")
     }
 
@@ -118,7 +118,7 @@ impl Cluster {
         self.start(id, &[])
     }
 
-    fn start(&mut self, id: i32, more: &[String]) -> Result<(), Failure> {
+    fn start(&mut self, id: i32, extra_args: &[String]) -> Result<(), Failure> {
         let data_dir = self.data_dir(id);
         let output = self.directory.join(format!("{id}.log"));
         let output = OpenOptions::new().create(true).append(true).open(output)?;
@@ -129,7 +129,7 @@ impl Cluster {
             .args(["--snapshot-records", "1000", "--election-timeout", "300"])
             .args(["--fetch-timeout", "600", "--data-dir"])
             .arg(data_dir)
-            .args(more)
+            .args(extra_args)
             .stdin(Stdio::null())
             .stdout(output.try_clone()?)
             .stderr(output)
@@ -192,9 +192,9 @@ impl Cluster {
             let Some((id, address)) = load::leader(&addresses).await else { return Ok(false) };
             // The reported leader may be dead, or may not know yet that it leads.
             let description = status::describe(&address).await?;
-            let leads = status::partition(&description).is_some_and(|it| it.error_code == 0);
-            found = Some((id, address)).filter(|_| leads);
-            Ok(leads)
+            let is_leader = status::partition(&description).is_some_and(|it| it.error_code == 0);
+            found = Some((id, address)).filter(|_| is_leader);
+            Ok(is_leader)
         })
         .await?;
         found.ok_or_else(|| "there is no leader".into())

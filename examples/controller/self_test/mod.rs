@@ -1,5 +1,5 @@
-//! `--self-test`: quorums of child processes that are killed, restarted, grown and shrunk while
-//! records are written.
+//! `--self-test`: runs a quorum of child processes. While records are written, it kills and
+//! restarts nodes, and adds and removes voters.
 
 mod cluster;
 mod voters;
@@ -38,20 +38,20 @@ pub(crate) async fn run() -> Result<bool, Failure> {
     }
 }
 
-/// Returns how many records were written.
+/// Injects each fault in turn. Returns the number of records written.
 async fn scenario(cluster: &mut Cluster) -> Result<usize, Failure> {
-    let first = [1, 2, 3];
+    let initial_voters = [1, 2, 3];
     let all = [1, 2, 3, 4, 5];
-    for id in first {
-        cluster.start_voter(id, &first)?;
+    for id in initial_voters {
+        cluster.start_voter(id, &initial_voters)?;
     }
     let (leader, _) = cluster.leader().await?;
-    ok(format_args!("three nodes elect node {leader} as leader"));
+    print_passed(format_args!("three nodes elect node {leader} as leader"));
 
     let run = LoadRun::start(cluster.addresses(), SystemRandom::new().next_u64(), WRITERS);
     await_progress(&run).await?;
-    ok("records are written");
-    kill_each(cluster, &run, &first).await?;
+    print_passed("records are written");
+    kill_each(cluster, &run, &initial_voters).await?;
     for id in [4, 5] {
         cluster.start_observer(id)?;
         cluster.await_caught_up(id).await?;
@@ -59,31 +59,31 @@ async fn scenario(cluster: &mut Cluster) -> Result<usize, Failure> {
     }
     cluster.await_voters(&all).await?;
     run.set_bootstrap(cluster.addresses());
-    ok("two observers are added as voters");
+    print_passed("two observers are added as voters");
     kill_together(cluster, &run, &all).await?;
     let old = cluster.directory_id(4)?;
     cluster.replace(4)?;
     cluster.await_replaced(4, old).await?;
-    ok("node 4 rejoins the voters after losing its disk");
-    let left = shrink(cluster, &run, &all).await?;
+    print_passed("node 4 rejoins the voters after losing its disk");
+    let remaining_voters = remove_leaders(cluster, &run, &all).await?;
 
     let histories = run.stop().await;
     let found = check_nodes(&cluster.addresses(), &histories, WAIT_TIMEOUT).await?;
-    ok("all five nodes have every acknowledged record, once and in order");
-    cluster.check_torn_write(left.first().copied().unwrap_or(1)).await?;
-    ok("a torn batch is truncated");
+    print_passed("all five nodes have every acknowledged record, once and in order");
+    cluster.check_torn_write(remaining_voters.first().copied().unwrap_or(1)).await?;
+    print_passed("a torn batch is truncated");
     cluster.terminate(&all).await?;
     for id in all {
         cluster.restart(id)?;
     }
-    cluster.await_voters(&left).await?;
+    cluster.await_voters(&remaining_voters).await?;
     check_nodes(&cluster.addresses(), &histories, WAIT_TIMEOUT).await?;
-    ok("all records survive a restart of all nodes");
+    print_passed("all records survive a restart of all nodes");
     let run = LoadRun::start(cluster.addresses(), SystemRandom::new().next_u64(), WRITERS);
     await_progress(&run).await?;
     let histories = run.stop().await;
     let more = check_nodes(&cluster.addresses(), &histories, WAIT_TIMEOUT).await?;
-    ok("more records are written after the restart");
+    print_passed("more records are written after the restart");
     Ok(found + more)
 }
 
@@ -95,16 +95,16 @@ async fn kill_each(cluster: &mut Cluster, run: &LoadRun, ids: &[i32]) -> Result<
         let role = if *id == leader { "the leader" } else { "a follower" };
         cluster.kill(*id)?;
         restart_and_catch_up(cluster, run, &[*id]).await?;
-        ok(format_args!("kill -9 of node {id}, {role}"));
+        print_passed(format_args!("kill -9 of node {id}, {role}"));
     }
     let (leader, _) = cluster.leader().await?;
     cluster.kill(leader)?;
     restart_and_catch_up(cluster, run, &[leader]).await?;
-    ok(format_args!("kill -9 of node {leader}, the leader"));
+    print_passed(format_args!("kill -9 of node {leader}, the leader"));
     let (leader, _) = cluster.leader().await?;
     cluster.terminate(&[leader]).await?;
     restart_and_catch_up(cluster, run, &[leader]).await?;
-    ok(format_args!("leader {leader} resigns and shuts down gracefully"));
+    print_passed(format_args!("leader {leader} resigns and shuts down gracefully"));
     if cfg!(unix) {
         let (leader, _) = cluster.leader().await?;
         cluster.pause(leader, true)?;
@@ -114,7 +114,7 @@ async fn kill_each(cluster: &mut Cluster, run: &LoadRun, ids: &[i32]) -> Result<
         cluster.pause(leader, false)?;
         run.set_bootstrap(cluster.addresses());
         cluster.await_caught_up(leader).await?;
-        ok(format_args!("leader {leader} is suspended, and then follows the new leader"));
+        print_passed(format_args!("leader {leader} is suspended, and then follows the new leader"));
     }
     Ok(())
 }
@@ -126,7 +126,7 @@ async fn kill_together(cluster: &mut Cluster, run: &LoadRun, all: &[i32]) -> Res
     cluster.kill(leader)?;
     cluster.kill(other)?;
     restart_and_catch_up(cluster, run, &[leader, other]).await?;
-    ok(format_args!("kill -9 of two of five nodes: leader {leader} and node {other}"));
+    print_passed(format_args!("kill -9 of two of five nodes: leader {leader} and node {other}"));
     for id in all {
         cluster.kill(*id)?;
     }
@@ -134,7 +134,7 @@ async fn kill_together(cluster: &mut Cluster, run: &LoadRun, all: &[i32]) -> Res
         cluster.restart(*id)?;
     }
     await_progress(run).await?;
-    ok("kill -9 of all five nodes");
+    print_passed("kill -9 of all five nodes");
     Ok(())
 }
 
@@ -154,37 +154,41 @@ async fn restart_and_catch_up(
 }
 
 /// Removes the current leader from the voters, twice. Returns the remaining voters.
-async fn shrink(cluster: &Cluster, run: &LoadRun, all: &[i32]) -> Result<Vec<i32>, Failure> {
-    let mut left = all.to_vec();
+async fn remove_leaders(
+    cluster: &Cluster,
+    run: &LoadRun,
+    all: &[i32],
+) -> Result<Vec<i32>, Failure> {
+    let mut remaining_voters = all.to_vec();
     for _ in 0..2 {
         let (leader, _) = cluster.leader().await?;
         voters::remove(cluster, leader).await?;
-        left.retain(|id| *id != leader);
-        cluster.await_voters(&left).await?;
+        remaining_voters.retain(|id| *id != leader);
+        cluster.await_voters(&remaining_voters).await?;
         await_progress(run).await?;
-        ok(format_args!("leader {leader} is removed from the voters"));
+        print_passed(format_args!("leader {leader} is removed from the voters"));
     }
-    Ok(left)
+    Ok(remaining_voters)
 }
 
-fn ok(what: impl Display) {
+fn print_passed(what: impl Display) {
     println!("ok  {what}");
 }
 
 /// Waits until more records were acknowledged.
 async fn await_progress(run: &LoadRun) -> Result<(), Failure> {
-    let goal = run.acknowledged() + RECORDS_AFTER_FAULT;
-    wait_until("records are acknowledged", async || Ok(run.acknowledged() >= goal)).await
+    let target_count = run.acknowledged() + RECORDS_AFTER_FAULT;
+    wait_until("records are acknowledged", async || Ok(run.acknowledged() >= target_count)).await
 }
 
 /// Polls until a condition holds. Errors are retried until the timeout.
 async fn wait_until(
     what: &str,
-    mut holds: impl AsyncFnMut() -> Result<bool, Failure>,
+    mut condition: impl AsyncFnMut() -> Result<bool, Failure>,
 ) -> Result<(), Failure> {
     let start = Instant::now();
     loop {
-        let outcome = holds().await;
+        let outcome = condition().await;
         if matches!(outcome, Ok(true)) {
             return Ok(());
         }

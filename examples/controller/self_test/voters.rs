@@ -14,11 +14,11 @@ const RETRIABLE_ERRORS: [ErrorCode; 3] =
 
 /// Adds a node to the voters.
 pub(super) async fn add(cluster: &Cluster, id: i32) -> Result<(), Failure> {
-    let (directory_id, at) = (cluster.directory_id(id)?, cluster.address(id)?);
+    let (directory_id, address) = (cluster.directory_id(id)?, cluster.address(id)?);
     let listener = Listener::default()
         .with_name(StrBytes::from_static_str("CONTROLLER"))
-        .with_host(StrBytes::from_string(at.host.to_string()))
-        .with_port(at.port);
+        .with_host(StrBytes::from_string(address.host.to_string()))
+        .with_port(address.port);
     let request = AddRaftVoterRequest::default()
         .with_cluster_id(None)
         .with_timeout_ms(5_000)
@@ -44,13 +44,13 @@ pub(super) async fn remove(cluster: &Cluster, id: i32) -> Result<(), Failure> {
     wait_until(&format!("{id} is removed"), async || {
         let (_, leader) = cluster.leader().await?;
         let response = Client::connect(&leader).await?.call(0, &request).await?;
-        let is_gone = response.error_code == ErrorCode::VoterNotFound.code();
-        Ok(is_gone || is_done(response.error_code)?)
+        let is_removed = response.error_code == ErrorCode::VoterNotFound.code();
+        Ok(is_removed || is_done(response.error_code)?)
     })
     .await
 }
 
-/// Whether the change was made. If not, the request is retried.
+/// Whether the error code means that the voter change succeeded. `false` means retry.
 fn is_done(code: i16) -> Result<bool, Failure> {
     let error = ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError);
     match error {

@@ -1,7 +1,7 @@
 //! Formatting a directory before its first use, as `kafka-storage format` does.
 
 use super::log::Log;
-use super::meta::Meta;
+use super::meta::MetaProperties;
 use super::{METADATA_LOG_DIR, files, quorum_state, snapshots};
 use kafka_coordination::kraft::format::{
     BootstrapServers, FormatPlan, FormatRequest, Formatted, InitialQuorum, LogDirectory,
@@ -41,7 +41,7 @@ pub(super) fn format(
     initial: &InitialVoters,
     now: Timestamp,
     random: &mut impl Random,
-) -> io::Result<Meta> {
+) -> io::Result<MetaProperties> {
     check_unused(root)?;
     let node = NodeConfig {
         roles: Some(ProcessRoles::Controller),
@@ -68,7 +68,7 @@ pub(super) fn format(
         return Err(invalid_input("a new node needs --cluster-id"));
     }
     // Kafka's cluster ids are 16 bytes in Base64. Characters that a properties file would have to
-    // escape are refused.
+    // escape are rejected.
     if !cluster_id
         .chars()
         .all(|character| character.is_ascii_alphanumeric() || "-_.".contains(character))
@@ -94,7 +94,7 @@ pub(super) fn format(
     let checkpoint = snapshots::file_name(OffsetAndEpoch::BOOTSTRAP);
     files::replace(&metadata.join(checkpoint), &checkpoint_bytes(&plan, now)?)?;
     // `meta.properties` marks the directory as formatted, so it is written last.
-    let meta = Meta {
+    let meta = MetaProperties {
         cluster_id: cluster_id.to_owned(),
         node_id: identity.node_id,
         directory_id: directory.id,

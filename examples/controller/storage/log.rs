@@ -17,10 +17,10 @@ const LOG_OVERHEAD: usize = 12;
 
 /// How many bytes after the last valid batch are examined. A batch has at most 8 MiB, so this
 /// covers a corrupt batch and the next one.
-const TAIL_BYTES: u64 = 17 << 20;
+const MAX_TAIL_SCAN_BYTES: u64 = 17 << 20;
 
 /// The suffix of a file while it is written.
-const NEW_SUFFIX: &str = ".log.new";
+const TEMP_SUFFIX: &str = ".log.new";
 
 /// The index entry of a batch in the file.
 #[derive(Clone, Copy, Debug)]
@@ -46,7 +46,7 @@ pub(crate) struct Log {
     start_offset: i64,
     batches: Vec<BatchEntry>,
     /// The length of the file.
-    bytes: u64,
+    size_bytes: u64,
 }
 
 impl Log {
@@ -68,7 +68,7 @@ impl Log {
         max_epoch: i32,
     ) -> io::Result<(Self, u64)> {
         let names = files::names(directory)?;
-        for name in names.iter().filter(|name| name.ends_with(NEW_SUFFIX)) {
+        for name in names.iter().filter(|name| name.ends_with(TEMP_SUFFIX)) {
             files::remove(&directory.join(name))?;
         }
         let mut segments: Vec<_> = names.iter().filter_map(|name| segment_offset(name)).collect();
@@ -85,22 +85,22 @@ impl Log {
         let mut log = Self::create(directory, start_offset)?;
         let length = log.file.metadata()?.len();
         log.read_index(length, max_epoch)?;
-        let cut = length - log.bytes;
-        if cut > 0 {
+        let truncated_bytes = length - log.size_bytes;
+        if truncated_bytes > 0 {
             log.check_tail()?;
-            log.file.set_len(log.bytes)?;
+            log.file.set_len(log.size_bytes)?;
         }
         log.file.sync_all()?;
         for older in segments {
             // A crash prevented this segment's deletion. Its live records are in the newer segment,
             // or in a snapshot.
-            files::remove(&segment(directory, older))?;
+            files::remove(&segment_path(directory, older))?;
         }
-        Ok((log, cut))
+        Ok((log, truncated_bytes))
     }
 
     fn create(directory: &Path, start_offset: i64) -> io::Result<Self> {
-        let path = segment(directory, start_offset);
+        let path = segment_path(directory, start_offset);
         let is_new = !path.exists();
         let mut options = OpenOptions::new();
         let file = options.create(true).truncate(false).read(true).write(true).open(&path);
@@ -109,13 +109,13 @@ impl Log {
             files::sync_directory(directory)?;
         }
         let directory = directory.to_owned();
-        Ok(Self { directory, file, start_offset, batches: Vec::new(), bytes: 0 })
+        Ok(Self { directory, file, start_offset, batches: Vec::new(), size_bytes: 0 })
     }
 
     /// Indexes the file up to the first batch that is incomplete, invalid or out of sequence.
     fn read_index(&mut self, length: u64, max_epoch: i32) -> io::Result<()> {
         let mut buffer = Vec::new();
-        while read_batch(&mut self.file, self.bytes, length, &mut buffer)? {
+        while read_batch(&mut self.file, self.size_bytes, length, &mut buffer)? {
             let Some(Ok(batch)) = MetadataBatches::new(&buffer).next() else { break };
             // The checksum covers neither the base offset nor the epoch.
             let epochs = self.batches.last().map_or(0, |last| last.epoch)..=max_epoch;
@@ -130,13 +130,13 @@ impl Log {
     /// Checks that what follows the last valid batch is a torn write.
     fn check_tail(&mut self) -> io::Result<()> {
         let mut tail = Vec::new();
-        self.file.seek(SeekFrom::Start(self.bytes))?;
-        (&self.file).take(TAIL_BYTES).read_to_end(&mut tail)?;
+        self.file.seek(SeekFrom::Start(self.size_bytes))?;
+        (&self.file).take(MAX_TAIL_SCAN_BYTES).read_to_end(&mut tail)?;
         let end_offset = self.end_offset();
         if !is_torn(&tail, end_offset) {
             let reason = format!(
                 "damaged at byte {}, offset {end_offset}: the records from there on may be committed",
-                self.bytes
+                self.size_bytes
             );
             return Err(files::invalid(&self.path(), reason));
         }
@@ -149,9 +149,9 @@ impl Log {
             last_offset: batch.last_offset,
             epoch: batch.epoch,
             timestamp: batch.append_timestamp,
-            position: self.bytes,
+            position: self.size_bytes,
         });
-        self.bytes += batch.bytes.len() as u64;
+        self.size_bytes += batch.bytes.len() as u64;
     }
 
     pub(crate) const fn start_offset(&self) -> i64 {
@@ -184,7 +184,7 @@ impl Log {
     }
 
     fn end_position(&self, index: usize) -> u64 {
-        self.batches.get(index + 1).map_or(self.bytes, |next| next.position)
+        self.batches.get(index + 1).map_or(self.size_bytes, |next| next.position)
     }
 
     /// Appends a batch, which is durable after [`flush`](Self::flush).
@@ -197,7 +197,7 @@ impl Log {
         if batch.base_offset != self.end_offset() {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "not the next batch"));
         }
-        self.file.seek(SeekFrom::Start(self.bytes))?;
+        self.file.seek(SeekFrom::Start(self.size_bytes))?;
         self.file.write_all(bytes).map_err(files::with_path(&self.path()))?;
         self.index_batch(&batch);
         Ok(())
@@ -208,7 +208,7 @@ impl Log {
     }
 
     fn path(&self) -> PathBuf {
-        segment(&self.directory, self.start_offset)
+        segment_path(&self.directory, self.start_offset)
     }
 
     /// Reads whole batches, starting with the batch that contains `from`: up to `max_bytes`, but at
@@ -238,16 +238,16 @@ impl Log {
     pub(crate) fn truncate(&mut self, end_offset: i64) -> io::Result<i64> {
         let kept = self.batch_index(end_offset);
         if let Some(first) = self.batches.get(kept) {
-            self.bytes = first.position;
+            self.size_bytes = first.position;
             self.batches.truncate(kept);
-            self.file.set_len(self.bytes)?;
+            self.file.set_len(self.size_bytes)?;
             self.file.sync_all()?;
         }
         Ok(self.end_offset())
     }
 
     /// Empties the log and starts it at the end offset of a snapshot.
-    pub(crate) fn restart_at(&mut self, start_offset: i64) -> io::Result<()> {
+    pub(crate) fn truncate_fully_and_start_at(&mut self, start_offset: i64) -> io::Result<()> {
         let old = self.start_offset;
         *self = Self::create(&self.directory, start_offset)?;
         self.file.set_len(0)?;
@@ -259,9 +259,9 @@ impl Log {
     /// end offset.
     pub(crate) fn delete_before(&mut self, start_offset: i64) -> io::Result<()> {
         let first = self.batch_index(start_offset);
-        let position = self.batches.get(first).map_or(self.bytes, |batch| batch.position);
-        let path = segment(&self.directory, start_offset);
-        let new = self.directory.join(format!("{start_offset:020}{NEW_SUFFIX}"));
+        let position = self.batches.get(first).map_or(self.size_bytes, |batch| batch.position);
+        let path = segment_path(&self.directory, start_offset);
+        let new = self.directory.join(format!("{start_offset:020}{TEMP_SUFFIX}"));
         let mut file =
             OpenOptions::new().create(true).truncate(true).read(true).write(true).open(&new)?;
         self.file.seek(SeekFrom::Start(position))?;
@@ -270,7 +270,7 @@ impl Log {
         fs::rename(&new, path)?;
         files::sync_directory(&self.directory)?;
         self.file = file;
-        self.bytes -= position;
+        self.size_bytes -= position;
         self.batches.drain(..first);
         for batch in &mut self.batches {
             batch.position -= position;
@@ -283,33 +283,33 @@ impl Log {
         if old == self.start_offset {
             return Ok(());
         }
-        files::remove(&segment(&self.directory, old))?;
+        files::remove(&segment_path(&self.directory, old))?;
         files::sync_directory(&self.directory)
     }
 }
 
 /// Reads the bytes of a batch according to its length field. Returns whether they are complete.
 fn read_batch(file: &mut File, position: u64, end: u64, buffer: &mut Vec<u8>) -> io::Result<bool> {
-    let mut head = [0; LOG_OVERHEAD];
+    let mut prefix = [0; LOG_OVERHEAD];
     let rest = end.saturating_sub(position);
-    if rest < head.len() as u64 {
+    if rest < prefix.len() as u64 {
         return Ok(false);
     }
     file.seek(SeekFrom::Start(position))?;
-    file.read_exact(&mut head)?;
-    let length = head.last_chunk().map_or(0, |length| i32::from_be_bytes(*length));
+    file.read_exact(&mut prefix)?;
+    let length = prefix.last_chunk().map_or(0, |length| i32::from_be_bytes(*length));
     let Ok(length) = usize::try_from(length) else { return Ok(false) };
     if rest < (LOG_OVERHEAD + length) as u64 {
         return Ok(false);
     }
     buffer.clear();
-    buffer.extend_from_slice(&head);
+    buffer.extend_from_slice(&prefix);
     buffer.resize(LOG_OVERHEAD + length, 0);
     file.read_exact(buffer.get_mut(LOG_OVERHEAD..).unwrap_or_default())?;
     Ok(true)
 }
 
-fn segment(directory: &Path, start_offset: i64) -> PathBuf {
+fn segment_path(directory: &Path, start_offset: i64) -> PathBuf {
     directory.join(format!("{start_offset:020}.log"))
 }
 

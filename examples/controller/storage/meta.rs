@@ -12,13 +12,13 @@ const VERSION: &str = "1";
 /// The identity of a directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::struct_field_names, reason = "the names of the properties")]
-pub(crate) struct Meta {
+pub(crate) struct MetaProperties {
     pub(crate) cluster_id: String,
     pub(crate) node_id: i32,
     pub(crate) directory_id: DirectoryId,
 }
 
-impl Meta {
+impl MetaProperties {
     /// Reads the file, if the directory is formatted.
     pub(super) fn read(root: &Path) -> io::Result<Option<Self>> {
         let path = root.join(FILE);
@@ -77,13 +77,13 @@ fn properties(content: &str) -> Result<HashMap<String, String>, String> {
     Ok(properties)
 }
 
-/// Unescapes up to the first unescaped character for which `ends` is true. Also returns the
+/// Unescapes up to the first unescaped character for which `is_delimiter` is true. Also returns the
 /// remaining input.
-fn unescape(mut rest: &str, ends: impl Fn(char) -> bool) -> Result<(String, &str), String> {
+fn unescape(mut rest: &str, is_delimiter: impl Fn(char) -> bool) -> Result<(String, &str), String> {
     let mut string = String::new();
     loop {
         let mut characters = rest.chars();
-        let character = match characters.next().filter(|character| !ends(*character)) {
+        let character = match characters.next().filter(|character| !is_delimiter(*character)) {
             None => return Ok((string, rest)),
             Some('\\') => match characters.next().unwrap_or_default() {
                 't' => '\t',

@@ -14,9 +14,9 @@
 //! the replica requests a flush. So the node survives `kill -9` and a power failure. A node that
 //! cannot write exits.
 //!
-//! A node that has lost acknowledged records must not vote as if nothing had happened: those
-//! records may be committed, and it may have lost the current voters too. So a node does not start
-//! if it detects more damage than a crash can cause.
+//! A node that has lost acknowledged records must not vote: those records may be committed, and may
+//! include the current voter set. So a node does not start if it detects corruption that a crash
+//! cannot cause.
 
 mod files;
 mod format;
@@ -32,7 +32,7 @@ pub(crate) use format::{Identity, InitialVoters};
 use kafka_coordination::kraft::Persist;
 use kafka_coordination::kraft::log::OffsetAndEpoch;
 use log::Log;
-pub(crate) use meta::Meta;
+pub(crate) use meta::MetaProperties;
 pub(crate) use recovery::Recovered;
 use snapshots::Snapshots;
 use std::fs::{self, File, TryLockError};
@@ -58,8 +58,11 @@ impl Disk {
     }
 
     /// Empties the log and starts it at the end offset of a fetched snapshot that is ahead of it.
-    pub(crate) fn restart_at(&mut self, snapshot: OffsetAndEpoch) -> io::Result<()> {
-        self.log.restart_at(snapshot.offset)?;
+    pub(crate) fn truncate_fully_and_start_at(
+        &mut self,
+        snapshot: OffsetAndEpoch,
+    ) -> io::Result<()> {
+        self.log.truncate_fully_and_start_at(snapshot.offset)?;
         self.snapshots.delete_before(snapshot)
     }
 

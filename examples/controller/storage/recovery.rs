@@ -9,7 +9,7 @@
 
 use super::format::{self, Identity, InitialVoters};
 use super::log::Log;
-use super::meta::Meta;
+use super::meta::MetaProperties;
 use super::snapshots::Snapshots;
 use super::{Disk, METADATA_LOG_DIR, files, lock, quorum_state};
 use kafka_coordination::kraft::log::{ControlLog, LogIndex, MetadataBatches, NextRead};
@@ -21,19 +21,19 @@ use std::io;
 use std::path::Path;
 
 /// Bytes of the log that are read at a time.
-const READ_BYTES: usize = 1 << 20;
+const MAX_READ_BYTES: usize = 1 << 20;
 
 /// The file that some versions of Kafka write when they format a node, instead of a log directory.
-const OLD_BOOTSTRAP: &str = "bootstrap.checkpoint";
+const LEGACY_BOOTSTRAP_FILE: &str = "bootstrap.checkpoint";
 
 /// The recovered disk, and the replica's initial state.
 #[derive(Debug)]
 pub(crate) struct Recovered {
-    pub(crate) meta: Meta,
+    pub(crate) meta: MetaProperties,
     pub(crate) disk: Disk,
     pub(crate) storage: Storage,
-    /// The number of truncated bytes.
-    pub(crate) bytes_cut: u64,
+    /// The size of the torn write that was truncated from the log.
+    pub(crate) truncated_bytes: u64,
 }
 
 impl Disk {
@@ -47,14 +47,14 @@ impl Disk {
         random: &mut impl Random,
     ) -> io::Result<Recovered> {
         let lock = lock(root)?;
-        let meta = match Meta::read(root)? {
+        let meta = match MetaProperties::read(root)? {
             Some(meta) => meta,
             None => format::format(root, identity, initial, now, random)?,
         };
         check_identity(root, &meta, identity)?;
         let directory = root.join(METADATA_LOG_DIR);
         if !directory.is_dir() {
-            if !root.join(OLD_BOOTSTRAP).exists() {
+            if !root.join(LEGACY_BOOTSTRAP_FILE).exists() {
                 return Err(files::invalid(
                     &directory,
                     "missing from a directory that is formatted",
@@ -75,12 +75,17 @@ impl Disk {
         let has_snapshot = |offset| snapshots.ids().iter().any(|id| id.offset == offset);
         // An epoch is persisted before a batch of it is appended.
         let max_epoch = election.as_ref().map_or(i32::MAX, ElectionState::epoch);
-        let (log, bytes_cut) =
+        let (log, truncated_bytes) =
             Log::open(&directory, |start| start == 0 || has_snapshot(start), max_epoch)?;
         let mut disk = Self { log, snapshots, directory, _lock: lock };
         let index = disk.index()?;
         let control = disk.control_log(&index, static_voters)?;
-        Ok(Recovered { meta, disk, storage: Storage { election, log: index, control }, bytes_cut })
+        Ok(Recovered {
+            meta,
+            disk,
+            storage: Storage { election, log: index, control },
+            truncated_bytes,
+        })
     }
 
     /// Builds the index of the log's offsets and epochs, and reconciles the log with the snapshots.
@@ -107,7 +112,7 @@ impl Disk {
         {
             // The snapshot replaces the log.
             self.snapshots.control_records(latest)?;
-            self.restart_at(latest)?;
+            self.truncate_fully_and_start_at(latest)?;
         }
         Ok(index)
     }
@@ -115,7 +120,7 @@ impl Disk {
     /// Reads the control records of the latest snapshot and of the log.
     fn control_log(&mut self, index: &LogIndex, static_voters: VoterSet) -> io::Result<ControlLog> {
         let mut control = ControlLog::new(static_voters);
-        let bad =
+        let invalid_data =
             |error: &dyn std::error::Error| files::invalid(Path::new(METADATA_LOG_DIR), error);
         loop {
             let (latest, start, end) =
@@ -123,12 +128,14 @@ impl Disk {
             match control.next_read(latest, start, end) {
                 NextRead::Snapshot(id) => {
                     let records = self.snapshots.control_records(id)?;
-                    control.load_snapshot(id.offset, records).map_err(|error| bad(&error))?;
+                    control
+                        .load_snapshot(id.offset, records)
+                        .map_err(|error| invalid_data(&error))?;
                 }
                 NextRead::Log { from } => {
-                    for batch in MetadataBatches::new(&self.log.read(from, READ_BYTES)?) {
-                        let batch = batch.map_err(|error| bad(&error))?;
-                        control.on_batch(&batch).map_err(|error| bad(&error))?;
+                    for batch in MetadataBatches::new(&self.log.read(from, MAX_READ_BYTES)?) {
+                        let batch = batch.map_err(|error| invalid_data(&error))?;
+                        control.on_batch(&batch).map_err(|error| invalid_data(&error))?;
                     }
                 }
                 NextRead::Nothing => return Ok(control),
@@ -137,7 +144,7 @@ impl Disk {
     }
 }
 
-fn check_identity(root: &Path, meta: &Meta, identity: &Identity) -> io::Result<()> {
+fn check_identity(root: &Path, meta: &MetaProperties, identity: &Identity) -> io::Result<()> {
     if meta.node_id != identity.node_id {
         return Err(files::invalid(root, format!("it is node {}'s", meta.node_id)));
     }

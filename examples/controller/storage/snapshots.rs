@@ -56,7 +56,7 @@ impl Snapshots {
     }
 
     /// Reads a chunk of a snapshot file, for `FetchSnapshot`.
-    pub(crate) fn read_part(
+    pub(crate) fn read_chunk(
         &self,
         id: OffsetAndEpoch,
         position: u64,
@@ -71,20 +71,20 @@ impl Snapshots {
 
     /// Writes a snapshot as a whole.
     pub(crate) fn write(&mut self, id: OffsetAndEpoch, bytes: &[u8]) -> io::Result<()> {
-        let mut file = File::create(self.part(id))?;
+        let mut file = File::create(self.partial_path(id))?;
         file.write_all(bytes)?;
         self.complete(id, &file)
     }
 
     /// Starts receiving a snapshot, and discards any other partial snapshot.
-    pub(crate) fn open_part(&mut self, id: OffsetAndEpoch) -> io::Result<()> {
-        self.drop_part()?;
-        let file = File::create(self.part(id))?;
+    pub(crate) fn begin_receiving(&mut self, id: OffsetAndEpoch) -> io::Result<()> {
+        self.discard_partial()?;
+        let file = File::create(self.partial_path(id))?;
         self.receiving = Some(PartialSnapshot { id, file });
         Ok(())
     }
 
-    pub(crate) fn write_part(&mut self, bytes: &[u8]) -> io::Result<()> {
+    pub(crate) fn write_chunk(&mut self, bytes: &[u8]) -> io::Result<()> {
         let receiving = self.receiving.as_mut().ok_or(io::ErrorKind::NotFound)?;
         receiving.file.write_all(bytes)
     }
@@ -93,23 +93,23 @@ impl Snapshots {
     ///
     /// # Errors
     /// The snapshot is invalid, which changes nothing; or the disk fails.
-    pub(crate) fn complete_part(&mut self) -> io::Result<Vec<ControlRecord>> {
+    pub(crate) fn finish_receiving(&mut self) -> io::Result<Vec<ControlRecord>> {
         let PartialSnapshot { id, file } = self.receiving.take().ok_or(io::ErrorKind::NotFound)?;
-        let records = control_records(&self.part(id))?;
+        let records = control_records(&self.partial_path(id))?;
         self.complete(id, &file)?;
         Ok(records)
     }
 
-    pub(crate) fn drop_part(&mut self) -> io::Result<()> {
+    pub(crate) fn discard_partial(&mut self) -> io::Result<()> {
         match self.receiving.take() {
-            Some(PartialSnapshot { id, .. }) => files::remove(&self.part(id)),
+            Some(PartialSnapshot { id, .. }) => files::remove(&self.partial_path(id)),
             None => Ok(()),
         }
     }
 
     fn complete(&mut self, id: OffsetAndEpoch, file: &File) -> io::Result<()> {
         file.sync_all()?;
-        fs::rename(self.part(id), self.path(id))?;
+        fs::rename(self.partial_path(id), self.path(id))?;
         files::sync_directory(&self.directory)?;
         if let Err(index) = self.ids.binary_search(&id) {
             self.ids.insert(index, id);
@@ -130,7 +130,7 @@ impl Snapshots {
         self.directory.join(file_name(id))
     }
 
-    fn part(&self, id: OffsetAndEpoch) -> PathBuf {
+    fn partial_path(&self, id: OffsetAndEpoch) -> PathBuf {
         self.directory.join(format!("{}.part", file_name(id)))
     }
 }

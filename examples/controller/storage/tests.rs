@@ -1,6 +1,6 @@
 //! Recovery of the data directory after a crash.
 
-mod damage;
+mod corruption;
 
 use super::{Disk, Identity, InitialVoters, METADATA_LOG_DIR, Recovered};
 use crate::random::SystemRandom;
@@ -35,12 +35,19 @@ impl TempDir {
             advertised: Endpoint::new("CONTROLLER", "localhost", 9093),
         };
         let bootstrap = "localhost:9093".parse().unwrap();
-        let first = InitialVoters {
+        let initial_voters = InitialVoters {
             quorum: InitialQuorum::Standalone,
             bootstrap,
             ..InitialVoters::default()
         };
-        Disk::open(&self.0, &identity, &first, VoterSet::empty(), NOW, &mut SystemRandom::new())
+        Disk::open(
+            &self.0,
+            &identity,
+            &initial_voters,
+            VoterSet::empty(),
+            NOW,
+            &mut SystemRandom::new(),
+        )
     }
 
     fn file(&self, name: &str) -> PathBuf {
@@ -92,8 +99,8 @@ fn snapshot(id: OffsetAndEpoch, voters: &VoterSet) -> Vec<u8> {
 #[test]
 fn a_new_directory_is_formatted_once() {
     let dir = TempDir::new("formatted");
-    let Recovered { meta, disk, storage, bytes_cut } = dir.open().unwrap();
-    assert_eq!((meta.node_id, meta.cluster_id.as_str(), bytes_cut), (1, "cluster", 0));
+    let Recovered { meta, disk, storage, truncated_bytes } = dir.open().unwrap();
+    assert_eq!((meta.node_id, meta.cluster_id.as_str(), truncated_bytes), (1, "cluster", 0));
     let voters = storage.control.voters();
     assert_eq!(
         voters.keys().map(|key| (key.id, key.directory_id)).collect::<Vec<_>>(),
@@ -114,22 +121,22 @@ fn a_log_truncated_at_any_byte_keeps_its_complete_batches() {
     let dir = TempDir::new("cut");
     let mut disk = dir.open().unwrap().disk;
     let log = dir.file("00000000000000000000.log");
-    let mut ends = Vec::new();
+    let mut batch_ends = Vec::new();
     for _ in 0..3 {
         append(&mut disk, 1, 1);
-        ends.push(fs::metadata(&log).unwrap().len());
+        batch_ends.push(fs::metadata(&log).unwrap().len());
     }
     drop(disk);
-    let whole = fs::read(&log).unwrap();
-    for length in 0..=whole.len() {
-        fs::write(&log, &whole[..length]).unwrap();
-        let Recovered { disk, storage, bytes_cut, .. } = dir.open().unwrap();
-        let kept = ends.iter().filter(|end| **end <= length as u64).count();
+    let intact = fs::read(&log).unwrap();
+    for length in 0..=intact.len() {
+        fs::write(&log, &intact[..length]).unwrap();
+        let Recovered { disk, storage, truncated_bytes, .. } = dir.open().unwrap();
+        let kept = batch_ends.iter().filter(|end| **end <= length as u64).count();
         assert_eq!(storage.log.end_offset(), 3 * i64::try_from(kept).unwrap(), "{length} bytes");
         assert_eq!(storage.control.next_offset(), storage.log.end_offset());
-        let cut = length as u64 - kept.checked_sub(1).map_or(0, |last| ends[last]);
-        assert_eq!(bytes_cut, cut);
-        assert_eq!(fs::metadata(&log).unwrap().len(), length as u64 - cut);
+        let torn_bytes = length as u64 - kept.checked_sub(1).map_or(0, |last| batch_ends[last]);
+        assert_eq!(truncated_bytes, torn_bytes);
+        assert_eq!(fs::metadata(&log).unwrap().len(), length as u64 - torn_bytes);
         drop(disk);
     }
 }
@@ -233,11 +240,13 @@ fn a_crash_while_deleting_the_log_prefix_loses_no_records() {
     let id = OffsetAndEpoch::new(6, 1);
     disk.snapshots.write(id, &snapshot(id, storage.control.voters())).unwrap();
     let old = fs::read(dir.file("00000000000000000000.log")).unwrap();
-    let first = fs::read(dir.file("00000000000000000000-0000000000.checkpoint")).unwrap();
+    let bootstrap_checkpoint =
+        fs::read(dir.file("00000000000000000000-0000000000.checkpoint")).unwrap();
     disk.delete_before(id).unwrap();
     drop(disk);
     fs::write(dir.file("00000000000000000000.log"), &old).unwrap();
-    fs::write(dir.file("00000000000000000000-0000000000.checkpoint"), first).unwrap();
+    fs::write(dir.file("00000000000000000000-0000000000.checkpoint"), bootstrap_checkpoint)
+        .unwrap();
     let Recovered { disk, storage, .. } = dir.open().unwrap();
     assert_eq!((storage.log.start_offset(), storage.log.end_offset()), (6, 9));
     assert_eq!(
@@ -260,8 +269,8 @@ fn a_snapshot_ahead_of_the_log_replaces_it() {
     append(&mut disk, 1, 1);
     let id = OffsetAndEpoch::new(50, 4);
     let bytes = snapshot(id, storage.control.voters());
-    disk.snapshots.open_part(id).unwrap();
-    disk.snapshots.write_part(&bytes[..70]).unwrap();
+    disk.snapshots.begin_receiving(id).unwrap();
+    disk.snapshots.write_chunk(&bytes[..70]).unwrap();
     drop(disk);
     // The partial snapshot is discarded.
     let mut disk = dir.open().unwrap().disk;
@@ -269,10 +278,10 @@ fn a_snapshot_ahead_of_the_log_replaces_it() {
         (disk.log.end_offset(), disk.snapshots.ids()),
         (3, &[OffsetAndEpoch::BOOTSTRAP][..])
     );
-    disk.snapshots.open_part(id).unwrap();
-    disk.snapshots.write_part(&bytes[..70]).unwrap();
-    disk.snapshots.write_part(&bytes[70..]).unwrap();
-    disk.snapshots.complete_part().unwrap();
+    disk.snapshots.begin_receiving(id).unwrap();
+    disk.snapshots.write_chunk(&bytes[..70]).unwrap();
+    disk.snapshots.write_chunk(&bytes[70..]).unwrap();
+    disk.snapshots.finish_receiving().unwrap();
     drop(disk);
     // The process ended before the log was replaced.
     let Recovered { mut disk, storage, .. } = dir.open().unwrap();
@@ -283,7 +292,7 @@ fn a_snapshot_ahead_of_the_log_replaces_it() {
 }
 
 #[test]
-fn a_log_with_a_missing_prefix_is_refused() {
+fn a_log_with_a_missing_prefix_is_rejected() {
     let dir = TempDir::new("start");
     drop(dir.open().unwrap());
     fs::write(dir.file("00000000000000000006.log"), batch(6, 1, 3)).unwrap();
@@ -292,7 +301,7 @@ fn a_log_with_a_missing_prefix_is_refused() {
 }
 
 #[test]
-fn another_nodes_directory_is_refused() {
+fn another_nodes_directory_is_rejected() {
     let dir = TempDir::new("other");
     drop(dir.open().unwrap());
     let meta = dir.0.join("meta.properties");

@@ -14,9 +14,9 @@ use crate::topic::{TopicIdPartition, TopicName};
 #[non_exhaustive]
 #[must_use = "replication stalls unless each effect is executed"]
 pub enum ReplicationEffect {
-    /// A partition has changed. [Mark](PartitionChange::mark) it in the fetch sessions, and persist
-    /// its log start offset or leader epochs if they have changed. If the partition has a
-    /// coordinator shard, [sync](Replication::sync) the log and poll the shard.
+    /// A partition has changed. [Mark it as dirty](PartitionChange::mark) in the fetch sessions,
+    /// and persist its log start offset or leader epochs if they have changed. If the partition has
+    /// a coordinator shard, call [`Replication::sync`] on the log and poll the shard.
     Changed(PartitionChange),
     /// An `acks=all` write has completed. After an error its records may still be committed.
     ProduceResponse {
@@ -64,8 +64,9 @@ pub struct PartitionChange {
 }
 
 impl PartitionChange {
-    /// Marks the partition in the fetch sessions that the change affects, and calls `on_marked` for
-    /// each session, so that the host can wake its delayed fetch. O(sessions that have the topic).
+    /// Marks the partition as dirty in the fetch sessions that the change affects, and calls
+    /// `on_marked` for each session, so that the host can complete its delayed fetch. O(sessions
+    /// that have the topic).
     pub fn mark(&self, cache: &mut FetchCache, on_marked: impl FnMut(Marked)) {
         let Changes {
             leadership, isr, truncated, appended, high_watermark, log_start_offset, ..

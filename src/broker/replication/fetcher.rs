@@ -1,4 +1,5 @@
-//! A follower's requests, and the fetch session with each leader.
+//! The replica fetcher: a follower's `Fetch` and `ListOffsets` requests, and its fetch session with
+//! each leader.
 
 use super::Replication;
 use super::storage::FollowerUpdate;
@@ -37,7 +38,7 @@ impl ReplicaFetch {
 #[derive(Clone, Copy, Debug)]
 pub struct FetchedRecords<'a> {
     partition: FetchedPartition,
-    /// The whole batches before the first corrupt one.
+    /// The complete batches before the first corrupt batch.
     valid: &'a [u8],
     /// The leader epoch of the first corrupt batch, or -1 if its header cannot be read.
     corrupt_epoch: Option<i32>,
@@ -65,7 +66,7 @@ impl<'a> FetchedRecords<'a> {
         self.partition.high_watermark
     }
 
-    fn headers(&self) -> impl Iterator<Item = FetchedBatch> {
+    fn batch_headers(&self) -> impl Iterator<Item = FetchedBatch> {
         let valid = complete_batches(self.valid).map(|batch| FetchedBatch {
             base_offset: batch.header().base_offset,
             last_offset: batch.header().last_offset(),
@@ -164,8 +165,9 @@ impl Replication {
         Some((ReplicaFetch { pending, verdict: None }, plan))
     }
 
-    /// Validates a response against the fetch session. Returns whether to pass its partitions to
-    /// [`handle_fetched`](Self::handle_fetched). O(partitions of the response).
+    /// Validates a response against the fetch session. `head` has the response's top-level fields.
+    /// Returns whether to pass its partitions to [`handle_fetched`](Self::handle_fetched).
+    /// O(partitions of the response).
     #[must_use = "the partitions of a response that does not match its request are not used"]
     pub fn handle_fetch_response<'t, P: IntoIterator<Item = i32>>(
         &mut self,
@@ -207,7 +209,7 @@ impl Replication {
             &fetch.pending,
             key,
             response,
-            records.headers(),
+            records.batch_headers(),
             now,
         );
         self.copy_state_to(log);

@@ -1,4 +1,5 @@
-//! Metadata updates, turned into ordered steps. Kafka: `BrokerMetadataPublisher`.
+//! Converts a metadata update into the ordered steps that the host executes. Kafka:
+//! `BrokerMetadataPublisher`.
 
 use super::effect::PartitionChange;
 use super::{OpenReplica, Replication};
@@ -69,7 +70,7 @@ pub enum MetadataStep {
     TopicsChanged(ImageChanges),
 }
 
-/// The new registration and config of a replica.
+/// The new `PartitionRegistration` and `min.insync.replicas` of a local replica.
 #[derive(Clone, Debug)]
 #[must_use = "pass it to `Replication::open` or `Replication::update`"]
 pub struct ReplicaChange {
@@ -110,11 +111,11 @@ impl Replication {
         let mut steps = Vec::new();
         let registration = update.image().broker(self.manager.broker_id());
         if self.has_metadata {
-            self.plan_steps(update, &mut steps, now);
+            self.add_steps(update, &mut steps, now);
         } else if registration.is_some_and(|it| it.epoch() == self.manager.broker_epoch()) {
             self.has_metadata = true;
             steps.push(MetadataStep::DeleteStrayLogs);
-            self.plan_steps(&update.from_empty(), &mut steps, now);
+            self.add_steps(&update.from_empty(), &mut steps, now);
         }
         steps
     }
@@ -155,9 +156,9 @@ impl Replication {
             epochs.clone(),
             high_watermark,
         )?;
-        let is_trimmed = *state.epochs() != epochs;
+        let has_stale_epochs = *state.epochs() != epochs;
         let key = self.manager.open(change.id, change.topic.clone(), state, u32::MAX)?;
-        if is_trimmed {
+        if has_stale_epochs {
             // The checkpoint file has epochs of lost records. These epochs would look valid once
             // the log has grown, so the file must be rewritten.
             let changes = Changes { leader_epochs: true, ..Changes::default() };
@@ -216,7 +217,7 @@ impl Replication {
         self.copy_state_to(log);
     }
 
-    fn plan_steps(&mut self, update: &ImageUpdate, steps: &mut Vec<MetadataStep>, now: Monotonic) {
+    fn add_steps(&mut self, update: &ImageUpdate, steps: &mut Vec<MetadataStep>, now: Monotonic) {
         let image = update.image();
         for id in update.brokers() {
             let state = image.broker(id).map(|broker| BrokerState {
@@ -227,8 +228,8 @@ impl Replication {
             });
             self.manager.update_broker(id, state, now);
         }
-        let local = update.local(self.manager.broker_id());
-        for replica in &local.deleted {
+        let local_changes = update.local(self.manager.broker_id());
+        for replica in &local_changes.deleted {
             let is_deleted = image.topic_by_id(replica.topic_id).is_none();
             steps.push(MetadataStep::Remove {
                 id: TopicIdPartition::new(replica.topic_id, replica.partition),
@@ -240,9 +241,9 @@ impl Replication {
                 },
             });
         }
-        self.plan_replicas(update, &local, steps);
+        self.add_replica_steps(update, &local_changes, steps);
         for kind in [CoordinatorType::Group, CoordinatorType::Transaction] {
-            plan_coordinators(kind, &local, steps);
+            add_coordinator_steps(kind, &local_changes, steps);
         }
         let topics = update.topics();
         if !topics.is_empty() {
@@ -250,10 +251,10 @@ impl Replication {
         }
     }
 
-    fn plan_replicas(
+    fn add_replica_steps(
         &self,
         update: &ImageUpdate,
-        local: &LocalChanges<'_>,
+        local_changes: &LocalChanges<'_>,
         steps: &mut Vec<MetadataStep>,
     ) {
         let image = update.image();
@@ -264,7 +265,7 @@ impl Replication {
             min_insync_replicas: self.min_insync_replicas(image, Some(topic)),
         };
         let mut reconfigured = self.reconfigured_partitions(update);
-        for replica in local.leaders.iter().chain(&local.followers) {
+        for replica in local_changes.leaders.iter().chain(&local_changes.followers) {
             let id = TopicIdPartition::new(replica.topic_id, replica.partition);
             reconfigured.remove(&id);
             let change = change(id, replica.topic, replica.registration);
@@ -320,23 +321,23 @@ impl Replication {
 
 /// Adds the `Elect` and `Resign` steps. A change of the ISR alone affects no coordinator
 /// (KAFKA-15468).
-fn plan_coordinators(
+fn add_coordinator_steps(
     kind: CoordinatorType,
-    local: &LocalChanges<'_>,
+    local_changes: &LocalChanges<'_>,
     steps: &mut Vec<MetadataStep>,
 ) {
-    let is_of_kind = |topic: &TopicName| topic.as_str() == kind.topic();
-    for replica in local.deleted.iter().filter(|it| is_of_kind(it.topic)) {
+    let is_coordinator_topic = |topic: &TopicName| topic.as_str() == kind.topic();
+    for replica in local_changes.deleted.iter().filter(|it| is_coordinator_topic(it.topic)) {
         let partition = replica.partition.cast_unsigned();
         steps.push(MetadataStep::Resign { kind, partition, leader_epoch: None });
     }
-    for replica in local.elected().filter(|it| is_of_kind(it.topic)) {
+    for replica in local_changes.elected().filter(|it| is_coordinator_topic(it.topic)) {
         let partition = replica.partition.cast_unsigned();
         let leader_epoch = replica.registration.leader_epoch();
         steps.push(MetadataStep::Elect { kind, partition, leader_epoch });
     }
-    for replica in local.followers.iter().filter(|it| it.has_new_leader_epoch) {
-        if is_of_kind(replica.topic) {
+    for replica in local_changes.followers.iter().filter(|it| it.has_new_leader_epoch) {
+        if is_coordinator_topic(replica.topic) {
             let partition = replica.partition.cast_unsigned();
             let leader_epoch = Some(replica.registration.leader_epoch());
             steps.push(MetadataStep::Resign { kind, partition, leader_epoch });

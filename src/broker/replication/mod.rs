@@ -104,7 +104,7 @@ impl Replication {
         self.manager.partition(log.replica?.key)
     }
 
-    /// Reports what a coordinator shard has appended to the log, and updates the log's leader
+    /// Reports a coordinator shard's appends to the replica manager, and updates the log's leader
     /// epoch, high watermark and start offset. O(replicas).
     ///
     /// Returns whether the log's high watermark or leader epoch has changed. If so, poll the shard
@@ -148,7 +148,7 @@ impl Replication {
         self.manager.next_deadline()
     }
 
-    /// Runs everything that is due, as [`ReplicaManager::handle_timeout`] does.
+    /// Handles all expired timers, as [`ReplicaManager::handle_timeout`] does.
     pub fn handle_timeout(&mut self, now: Monotonic) {
         self.manager.handle_timeout(now);
     }
@@ -177,7 +177,7 @@ impl Replication {
         }
         let before = (log.leader_epoch(), log.high_watermark());
         let partition = self.partition(log);
-        // Detach the log temporarily: the setters below assert that it is not open.
+        // Clear `replica` temporarily: the setters below assert that it is `None`.
         log.replica = None;
         log.set_leader_epoch(partition.filter(|it| it.is_leader()).map(Partition::leader_epoch));
         if let Some(partition) = partition {

@@ -20,7 +20,8 @@ const FOLLOWER_READS_VERSION: i16 = 11;
 /// The first version of `Fetch` whose error responses include the current leader (KIP-951).
 const CURRENT_LEADER_VERSION: i16 = 16;
 
-/// The sender of one `Fetch` request, and what all its partitions have in common.
+/// The sender of one `Fetch` request, and the request-level parameters that apply to all its
+/// partitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FetchOrigin {
     version: i16,
@@ -52,8 +53,9 @@ impl FetchOrigin {
         Self { version, sender: Requester::Consumer { is_read_committed, rack }, is_delayed: false }
     }
 
-    /// A fingerprint for [`Profile::host`](crate::fetch::Profile::host), so that all partitions of
-    /// a session are read when its sender changes.
+    /// A hash of the sender's replica id and broker epoch, or of its isolation level and rack, for
+    /// [`Profile::host`](crate::fetch::Profile::host). When the hash changes, all partitions of the
+    /// fetch session are read.
     pub fn profile(&self) -> u64 {
         FixedState::default().hash_one(&self.sender)
     }
@@ -107,6 +109,7 @@ pub struct FetchResult<R> {
     /// The leader's id, or -1, and the leader epoch. Set with `NOT_LEADER_OR_FOLLOWER` and
     /// `FENCED_LEADER_EPOCH` (KIP-951).
     pub current_leader: Option<(i32, i32)>,
+    /// Whether the fetch session's next request must read the partition even if it has not changed.
     revisit: bool,
 }
 
@@ -175,9 +178,9 @@ pub struct ListOffsetsQuery {
 }
 
 impl Replication {
-    /// Decides what a fetch may read of one partition. The first read of a follower's request
-    /// acknowledges the records below its offset. O(replicas + operations that complete), without
-    /// allocation unless the ISR changes.
+    /// Returns the offsets that a fetch may read from one partition. The first read of a follower's
+    /// request acknowledges the records below its fetch offset. O(replicas + delayed operations
+    /// that complete), without allocation unless the ISR changes.
     pub fn read(
         &mut self,
         log: &mut PartitionLog,
@@ -187,7 +190,7 @@ impl Replication {
     ) -> PendingRead {
         let is_read_committed =
             matches!(origin.sender, Requester::Consumer { is_read_committed: true, .. });
-        let result = self.decide_read(log, origin, params, now).map_err(PartitionError::code);
+        let result = self.readable_range(log, origin, params, now).map_err(PartitionError::code);
         let includes_leader = origin.version >= CURRENT_LEADER_VERSION
             && matches!(result, Err(ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch));
         let partition = self.partition(log).filter(|_| includes_leader);
@@ -244,7 +247,7 @@ impl Replication {
         )
     }
 
-    fn decide_read(
+    fn readable_range(
         &mut self,
         log: &mut PartitionLog,
         origin: &FetchOrigin,
@@ -300,7 +303,7 @@ impl PartitionLog {
     ) -> FetchResult<R> {
         let PendingRead { result, is_read_committed, current_leader } = pending;
         let FetchRead { high_watermark, log_start_offset, data, revisit } = match result {
-            Ok(decision) => decision,
+            Ok(fetch_read) => fetch_read,
             Err(error) => return FetchResult { current_leader, ..FetchResult::failed(error) },
         };
         let mut result = FetchResult {

@@ -111,6 +111,7 @@ pub struct UpdatedLog {
     outcome: UpdateOutcome,
 }
 
+/// How much of a [`FollowerUpdate`] was applied to the log.
 #[derive(Debug)]
 enum UpdateOutcome {
     Complete,
@@ -140,13 +141,13 @@ impl PartitionLog {
     ) -> Result<(), LogError> {
         let high_watermark = high_watermark.max(start_offset);
         let mut log = self.restore_from(storage, high_watermark, now);
-        let mut replayed = Ok(());
-        let read = storage.read_from(log.end_offset(), &mut |batch| {
-            if replayed.is_ok() {
-                replayed = log.replay(batch, now);
+        let mut replay_result = Ok(());
+        let read_result = storage.read_from(log.end_offset(), &mut |batch| {
+            if replay_result.is_ok() {
+                replay_result = log.replay(batch, now);
             }
         });
-        read.map_err(|code| LogError::Storage { code }).and(replayed)?;
+        read_result.map_err(|code| LogError::Storage { code }).and(replay_result)?;
         log.advance_start_offset(start_offset);
         log.advance_high_watermark(high_watermark);
         log.replica = self.replica;
@@ -169,7 +170,7 @@ impl PartitionLog {
         if !is_current {
             return UpdatedLog { update, outcome: UpdateOutcome::Superseded };
         }
-        let (truncated, count) = match update.operation() {
+        let (truncated, batch_count) = match update.operation() {
             LogOperation::Append { batches } => (Ok(()), batches),
             LogOperation::Truncate { end_offset } => (self.truncate(storage, end_offset, now), 0),
             LogOperation::TruncateFully { start_offset, batches } => {
@@ -186,7 +187,7 @@ impl PartitionLog {
             }
             return UpdatedLog { update, outcome };
         }
-        let appended = complete_batches(records).take(count).try_for_each(|batch| {
+        let appended = complete_batches(records).take(batch_count).try_for_each(|batch| {
             self.append_as_follower(&batch, now, |log| storage.append(&batch, log))
         });
         if let Err(error) = appended {

@@ -1,4 +1,4 @@
-//! The leader's appends and deletions.
+//! The leader's appends, `DeleteRecords`, and increments of the log start offset.
 
 use super::Replication;
 use crate::broker::log::{Appended, PartitionLog};

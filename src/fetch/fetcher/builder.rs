@@ -2,7 +2,7 @@
 
 use super::entries::{Entries, Entry, NO_SLOT, PartitionData, PendingChange};
 use super::plan::{FetchPlan, SessionPartition};
-use super::{Dropped, FetcherSession};
+use super::{FetcherSession, ForgottenEntry};
 use crate::fetch::request::PartitionRequest;
 use crate::topic::{TopicId, TopicIdPartition, TopicName};
 use core::borrow::Borrow;
@@ -20,14 +20,14 @@ pub struct WishList<'a> {
     generation: u32,
     is_full: bool,
     /// Whether a partition was added without a topic id.
-    lacks_ids: bool,
+    lacks_topic_ids: bool,
     /// The number of the session's existing entries that were added to this builder so far.
     existing_count: usize,
-    /// The topic that was added last, and its id.
+    /// The index of the topic that was added last, and its topic id.
     topic: u32,
     id: TopicId,
-    /// The entry that was added last.
-    last: u32,
+    /// The slot of the entry that was added last.
+    last_slot: u32,
     /// Whether `build` must compare all entries with their previous data: an entry was added twice
     /// and may be unchanged after all, or its topic id changed.
     needs_full_diff: bool,
@@ -42,19 +42,19 @@ impl FetcherSession {
     pub fn wish(&mut self) -> WishList<'_> {
         self.roll_back_open_builder();
         self.topics.remove_unused();
-        self.known_ids.begin();
-        self.requested.clear();
-        self.dropped.clear();
-        self.forgotten_count = 0;
+        self.topic_id_map.begin();
+        self.requested_slots.clear();
+        self.forgotten_entries.clear();
+        self.to_forget_count = 0;
         self.has_open_builder = true;
         WishList {
             generation: self.next_generation(),
             is_full: self.next_metadata.is_full(),
-            lacks_ids: false,
+            lacks_topic_ids: false,
             existing_count: 0,
             topic: NO_SLOT,
             id: TopicId::ZERO,
-            last: NO_SLOT,
+            last_slot: NO_SLOT,
             needs_full_diff: false,
             session: self,
         }
@@ -66,7 +66,7 @@ impl FetcherSession {
     /// This is the incremental counterpart of [`wish`](Self::wish), for a fetcher that knows which
     /// partitions have changed. It also builds a full request when one is needed. A partition in
     /// both lists stays in the session. A removal is ignored if its topic id differs from the topic
-    /// id in the session. The plan may list the changed partitions in any order.
+    /// id in the session. The request may list the changed partitions in any order.
     ///
     /// O(changed · log changed) without allocation, if only parameters change and all topics have
     /// ids. Otherwise O(partitions of the session).
@@ -82,7 +82,7 @@ impl FetcherSession {
             let Self { topics, entries, .. } = &mut *builder.session;
             let slot = topics.find(name).and_then(|topic| entries.find(topic, id.partition));
             if let Some(slot) = slot.filter(|slot| entries.get(*slot).data.id == id.topic_id) {
-                entries.get_mut(slot).seen = removal_generation;
+                entries.get_mut(slot).seen_generation = removal_generation;
                 has_removed = true;
             }
         }
@@ -94,7 +94,7 @@ impl FetcherSession {
 
         let has_same_partitions =
             !has_removed && builder.existing_count == changed_count && !builder.needs_full_diff;
-        if has_same_partitions && builder.session.known_ids.uses_topic_ids() {
+        if has_same_partitions && builder.session.topic_id_map.uses_topic_ids() {
             return builder.build_altered_only();
         }
         builder.add_remaining(removal_generation);
@@ -109,7 +109,7 @@ impl FetcherSession {
         for (slot, previous) in self.changes.drain() {
             self.entries.get_mut(slot).data = previous;
         }
-        while let Some(slot) = self.requested.pop() {
+        while let Some(slot) = self.requested_slots.pop() {
             if self.entries.get(slot).pending == PendingChange::NEW {
                 self.remove_entry(slot);
             }
@@ -156,13 +156,19 @@ impl<'a> WishList<'a> {
         }
     }
 
-    /// Stores the partitions in the session, and returns the plan of the request that sends the
+    /// Stores the partitions in the session, and returns the contents of the request that sends the
     /// changes to the broker.
     ///
     /// O(1) if nothing changed, else O(partitions of the session).
     pub fn build(self) -> FetchPlan<'a> {
         let Self {
-            session, generation, is_full, lacks_ids, existing_count, needs_full_diff, ..
+            session,
+            generation,
+            is_full,
+            lacks_topic_ids,
+            existing_count,
+            needs_full_diff,
+            ..
         } = self;
         let can_forget_by_id = if is_full {
             session.replace_partitions(generation, existing_count);
@@ -170,8 +176,8 @@ impl<'a> WishList<'a> {
         } else {
             session.update_partitions(generation, existing_count, needs_full_diff)
         };
-        let can_use_ids = can_forget_by_id && !lacks_ids;
-        session.known_ids.finish(can_use_ids.then_some(generation));
+        let can_use_ids = can_forget_by_id && !lacks_topic_ids;
+        session.topic_id_map.finish(can_use_ids.then_some(generation));
         session.has_open_builder = false;
         FetchPlan::new(session, can_use_ids)
     }
@@ -180,22 +186,22 @@ impl<'a> WishList<'a> {
     /// partitions and topic ids, whether or not they were added to this builder.
     fn build_altered_only(self) -> FetchPlan<'a> {
         let session = self.session;
-        session.requested.clear();
-        session.changes.move_slots_to(&mut session.requested);
+        session.requested_slots.clear();
+        session.changes.move_slots_to(&mut session.requested_slots);
         // Partitions of one topic usually have adjacent slots. Sorted, they share one topic element
         // in the request.
-        session.requested.sort_unstable();
+        session.requested_slots.sort_unstable();
         session.has_open_builder = false;
         FetchPlan::new(session, true)
     }
 
     /// Adds the session's remaining partitions, unchanged. Skips the partitions that were already
-    /// added, and the removed partitions, whose `seen` generation is `removal_generation`.
+    /// added, and the removed partitions, whose `seen_generation` is `removal_generation`.
     fn add_remaining(&mut self, removal_generation: u32) {
         let order = mem::take(&mut self.session.order);
         for &slot in &order {
-            let &Entry { data, topic, seen, .. } = self.session.entries.get(slot);
-            if seen != self.generation && seen != removal_generation {
+            let &Entry { data, topic, seen_generation, .. } = self.session.entries.get(slot);
+            if seen_generation != self.generation && seen_generation != removal_generation {
                 self.set_topic(data.id, topic);
                 self.add_to_topic(&data.request());
             }
@@ -214,7 +220,7 @@ impl<'a> WishList<'a> {
     #[inline(never)]
     fn switch_topic(&mut self, id: TopicId, name: &str) {
         let session = &mut *self.session;
-        let hints = likely_slots(&session.entries, self.last);
+        let hints = likely_slots(&session.entries, self.last_slot);
         let mut hints = hints
             .into_iter()
             .map(|slot| session.entries.try_get(slot).map_or(NO_SLOT, |entry| entry.topic));
@@ -227,10 +233,10 @@ impl<'a> WishList<'a> {
     fn set_topic(&mut self, id: TopicId, topic: u32) {
         let session = &mut *self.session;
         if id.is_zero() {
-            self.lacks_ids = true;
+            self.lacks_topic_ids = true;
         } else {
             let index = session.topics.id_index(topic);
-            *index = session.known_ids.bind(id, *index, topic, self.generation);
+            *index = session.topic_id_map.bind(id, *index, topic, self.generation);
         }
         self.topic = topic;
         self.id = id;
@@ -240,18 +246,18 @@ impl<'a> WishList<'a> {
     #[inline]
     fn add_to_topic(&mut self, request: &PartitionRequest) {
         // Fast path: the partition is usually in the next slot, with unchanged parameters.
-        let slot = self.last.wrapping_add(1);
+        let slot = self.last_slot.wrapping_add(1);
         let session = &mut *self.session;
         match session.entries.try_get_mut(slot) {
             Some(entry)
                 if entry.topic == self.topic
                     && entry.data.partition == request.partition
-                    && entry.seen != self.generation
+                    && entry.seen_generation != self.generation
                     && !self.is_full =>
             {
-                entry.seen = self.generation;
+                entry.seen_generation = self.generation;
                 self.existing_count += 1;
-                self.last = slot;
+                self.last_slot = slot;
                 if !entry.data.matches(self.id, request) {
                     self.needs_full_diff |= entry.data.id != self.id;
                     entry.save_previous(slot, &mut session.changes);
@@ -268,7 +274,7 @@ impl<'a> WishList<'a> {
         let session = &mut *self.session;
         let is_match =
             |entry: &Entry| entry.topic == self.topic && entry.data.partition == request.partition;
-        let hints = likely_slots(&session.entries, self.last);
+        let hints = likely_slots(&session.entries, self.last_slot);
         let mut hints = hints.into_iter();
         let found = hints.find(|slot| session.entries.try_get(*slot).is_some_and(is_match));
         let slot = found.unwrap_or_else(|| {
@@ -276,22 +282,22 @@ impl<'a> WishList<'a> {
             let slot = indexed_slot.unwrap_or_else(|| {
                 session.add_entry(self.topic, PartitionData::new(self.id, request))
             });
-            if let Some(last) = session.entries.try_get_mut(self.last) {
+            if let Some(last) = session.entries.try_get_mut(self.last_slot) {
                 last.next = slot;
             }
             slot
         });
-        self.last = slot;
+        self.last_slot = slot;
 
         let entry = session.entries.get_mut(slot);
         let is_new = entry.pending == PendingChange::NEW;
-        if entry.seen == self.generation {
+        if entry.seen_generation == self.generation {
             self.needs_full_diff = true;
         } else {
-            entry.seen = self.generation;
+            entry.seen_generation = self.generation;
             self.existing_count += usize::from(!is_new);
             if is_new || self.is_full {
-                session.requested.push(slot);
+                session.requested_slots.push(slot);
             }
         }
         if entry.data.matches(self.id, request) {
@@ -306,13 +312,13 @@ impl<'a> WishList<'a> {
 }
 
 impl FetcherSession {
-    /// Replaces the session's partitions with the partitions of the builder `generation`.
+    /// Replaces the session's partitions with the partitions of the builder with this `generation`.
     /// `existing_count` is the number of the builder's partitions that are already in the session.
     pub(super) fn replace_partitions(&mut self, generation: u32, existing_count: usize) {
         self.changes.clear();
-        let has_added = self.requested.len() > existing_count;
+        let has_added = self.requested_slots.len() > existing_count;
         let has_removed = self.order.len() > existing_count;
-        mem::swap(&mut self.order, &mut self.requested);
+        mem::swap(&mut self.order, &mut self.requested_slots);
         self.is_order_sorted = self.order.is_sorted();
         if has_added {
             for &slot in &self.order {
@@ -320,16 +326,16 @@ impl FetcherSession {
             }
         }
         if has_removed {
-            while let Some(slot) = self.requested.pop() {
-                if self.entries.get(slot).seen != generation {
+            while let Some(slot) = self.requested_slots.pop() {
+                if self.entries.get(slot).seen_generation != generation {
                     self.remove_entry(slot);
                 }
             }
         }
-        self.requested.clear();
+        self.requested_slots.clear();
     }
 
-    /// Applies the builder `generation`, which contains `existing_count` of the session's
+    /// Applies the builder with this `generation`, which contains `existing_count` of the session's
     /// partitions. Returns whether all removed partitions can be forgotten by topic id. Unless
     /// `needs_full_diff` is set, every recorded change is a real change of fetch parameters.
     pub(super) fn update_partitions(
@@ -338,8 +344,8 @@ impl FetcherSession {
         existing_count: usize,
         needs_full_diff: bool,
     ) -> bool {
-        let added_count = self.requested.len();
-        for &slot in &self.requested {
+        let added_count = self.requested_slots.len();
+        for &slot in &self.requested_slots {
             self.entries.get_mut(slot).pending = PendingChange::UNCHANGED;
         }
         let mut can_forget_by_id = true;
@@ -347,16 +353,17 @@ impl FetcherSession {
         let can_skip_diff =
             self.changes.slots().is_empty() || (!needs_full_diff && self.changes_are_in_order());
         if can_skip_diff && !has_removed {
-            self.changes.move_slots_to(&mut self.requested);
+            self.changes.move_slots_to(&mut self.requested_slots);
         } else {
             self.diff_all(generation, has_removed);
             self.changes.clear();
-            can_forget_by_id = !self.dropped.iter().any(|dropped| dropped.id.is_zero());
-            self.forgotten_count = self.dropped.len();
-            self.dropped.append(&mut self.replaced);
-            self.link_dropped();
+            can_forget_by_id =
+                !self.forgotten_entries.iter().any(|forgotten| forgotten.id.is_zero());
+            self.to_forget_count = self.forgotten_entries.len();
+            self.forgotten_entries.append(&mut self.replaced);
+            self.link_forgotten_by_topic();
         }
-        for &slot in self.requested.get(..added_count).unwrap_or_default() {
+        for &slot in self.requested_slots.get(..added_count).unwrap_or_default() {
             self.is_order_sorted &= self.order.last().is_none_or(|last| *last < slot);
             self.order.push(slot);
         }
@@ -383,9 +390,9 @@ impl FetcherSession {
             if *previous == entry.data {
                 continue;
             }
-            self.requested.push(slot);
+            self.requested_slots.push(slot);
             if previous.id != entry.data.id && !previous.id.is_zero() && !entry.data.id.is_zero() {
-                self.replaced.push(Dropped::of(entry.topic, previous));
+                self.replaced.push(ForgottenEntry::of(entry.topic, previous));
             }
         }
         self.order = order;
@@ -394,38 +401,38 @@ impl FetcherSession {
     /// Whether the builder contains the entry. If not, the entry is removed.
     fn retain_entry(&mut self, slot: u32, generation: u32) -> bool {
         let entry = self.entries.get(slot);
-        if entry.seen == generation {
+        if entry.seen_generation == generation {
             return true;
         }
-        self.dropped.push(Dropped::of(entry.topic, &entry.data));
+        self.forgotten_entries.push(ForgottenEntry::of(entry.topic, &entry.data));
         self.remove_entry(slot);
         false
     }
 
-    /// Links the dropped partitions that have the same topic and id into a list, in order.
-    fn link_dropped(&mut self) {
-        for position in 0..self.dropped.len() {
-            let Some(&dropped) = self.dropped.get(position) else { return };
-            // An entry is dropped at most once per request, and the number of entries fits into 32
-            // bits: see `PendingChange`.
+    /// Links the forgotten entries that have the same topic and topic id into a list, in order.
+    fn link_forgotten_by_topic(&mut self) {
+        for position in 0..self.forgotten_entries.len() {
+            let Some(&forgotten) = self.forgotten_entries.get(position) else { return };
+            // An entry is forgotten at most once per request, and the number of entries fits into
+            // 32 bits: see `PendingChange`.
             let index = u32::try_from(position).unwrap_or(NO_SLOT);
-            let previous = self.topics.record_dropped(dropped.topic, index);
-            let (earlier, later) = self.dropped.split_at_mut(position);
+            let previous = self.topics.record_forgotten(forgotten.topic, index);
+            let (earlier, later) = self.forgotten_entries.split_at_mut(position);
             let previous = earlier.get_mut(previous as usize);
-            let Some(previous) = previous
-                .filter(|previous| previous.topic == dropped.topic && previous.id == dropped.id)
-            else {
+            let Some(previous) = previous.filter(|previous| {
+                previous.topic == forgotten.topic && previous.id == forgotten.id
+            }) else {
                 continue;
             };
             previous.next = index;
-            if let Some(dropped) = later.first_mut() {
-                dropped.is_first = false;
+            if let Some(forgotten) = later.first_mut() {
+                forgotten.is_first = false;
             }
         }
     }
 }
 
-impl Dropped {
+impl ForgottenEntry {
     fn of(topic: u32, data: &PartitionData) -> Self {
         Self { id: data.id, topic, partition: data.partition, next: NO_SLOT, is_first: true }
     }
@@ -433,7 +440,7 @@ impl Dropped {
 
 /// The likely slots of the partition that follows the entry in slot `last`.
 #[inline]
-fn likely_slots(entries: &Entries, last: u32) -> [u32; 2] {
-    let next = entries.try_get(last).map_or(NO_SLOT, |last| last.next);
-    [last.wrapping_add(1), next]
+fn likely_slots(entries: &Entries, last_slot: u32) -> [u32; 2] {
+    let next = entries.try_get(last_slot).map_or(NO_SLOT, |last| last.next);
+    [last_slot.wrapping_add(1), next]
 }

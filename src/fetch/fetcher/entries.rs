@@ -98,7 +98,7 @@ pub(super) struct Entry {
     /// The topic's slot; `NO_SLOT` in a free entry.
     pub(super) topic: u32,
     /// The generation of the last builder or response that contained the entry.
-    pub(super) seen: u32,
+    pub(super) seen_generation: u32,
     pub(super) pending: PendingChange,
     /// A lookup hint: the slot of the entry that was added after this entry in the last builder.
     /// Not updated if that entry is in the adjacent slot. In a free entry, the next free slot.
@@ -126,7 +126,7 @@ impl Entry {
 /// The entries that the builder in progress changed, each once, with their previous data.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Changes {
-    /// Separate from the previous data, since most plans need only the slots.
+    /// Separate from the previous data, since most requests need only the slots.
     slots: Vec<u32>,
     previous: Vec<PartitionData>,
 }
@@ -175,14 +175,14 @@ impl Changes {
 pub(super) struct Entries {
     slots: Vec<Entry>,
     index: HashTable<u32>,
-    free: u32,
+    free_list_head: u32,
     hasher: FixedState,
 }
 
 #[allow(clippy::indexing_slicing, reason = "slots come from the slab, which never shrinks")]
 impl Entries {
     pub(super) fn new(hasher: FixedState) -> Self {
-        Self { slots: Vec::new(), index: HashTable::new(), free: NO_SLOT, hasher }
+        Self { slots: Vec::new(), index: HashTable::new(), free_list_head: NO_SLOT, hasher }
     }
 
     /// The number of slots, including free slots.
@@ -225,16 +225,16 @@ impl Entries {
         data: PartitionData,
         pending: PendingChange,
     ) -> u32 {
-        let entry = Entry { data, topic, seen: 0, pending, next: NO_SLOT };
-        let slot = if self.free == NO_SLOT {
+        let entry = Entry { data, topic, seen_generation: 0, pending, next: NO_SLOT };
+        let slot = if self.free_list_head == NO_SLOT {
             // Two values are reserved, see `PendingChange`. That many entries would take 256 GiB.
             let slot = u32::try_from(self.slots.len()).unwrap_or(NO_SLOT);
             assert!(slot < PendingChange::NEW.0, "too many partitions in one fetch session");
             self.slots.push(entry);
             slot
         } else {
-            let slot = self.free;
-            self.free = self.slots[slot as usize].next;
+            let slot = self.free_list_head;
+            self.free_list_head = self.slots[slot as usize].next;
             self.slots[slot as usize] = entry;
             slot
         };
@@ -251,17 +251,17 @@ impl Entries {
         let entry = &mut self.slots[slot as usize];
         let hash = hash(&self.hasher, entry.topic, entry.data.partition);
         entry.topic = NO_SLOT;
-        entry.next = self.free;
-        self.free = slot;
+        entry.next = self.free_list_head;
+        self.free_list_head = slot;
         if let Ok(found) = self.index.find_entry(hash, |indexed| *indexed == slot) {
             found.remove();
         }
     }
 
-    /// Resets the `seen` generation of all entries.
-    pub(super) fn reset_seen(&mut self) {
+    /// Resets the `seen_generation` of all entries.
+    pub(super) fn reset_seen_generations(&mut self) {
         for entry in &mut self.slots {
-            entry.seen = 0;
+            entry.seen_generation = 0;
         }
     }
 }

@@ -24,7 +24,7 @@ use alloc::vec::Vec;
 use entries::{Changes, Entries, NO_SLOT, PartitionData, PendingChange};
 use foldhash::fast::FixedState;
 use thiserror::Error;
-use topics::{KnownIds, Topics};
+use topics::{TopicIdMap, Topics};
 
 /// A fetcher's side of its session with one broker.
 ///
@@ -32,8 +32,8 @@ use topics::{KnownIds, Topics};
 ///
 /// 1. [`wish`](Self::wish) returns a request builder, the [`WishList`]. Add *every* partition that
 ///    is to be fetched.
-/// 2. [`WishList::build`] returns the plan: the contents of the request. From now on the session
-///    contains the planned partitions.
+/// 2. [`WishList::build`] returns the contents of the request, a [`FetchPlan`]. From now on the
+///    session contains the request's partitions.
 /// 3. Send the request.
 /// 4. [`handle_response`](Self::handle_response) returns whether the partitions of the response may
 ///    be processed. If the request was not sent, or its response was lost, call
@@ -46,9 +46,9 @@ use topics::{KnownIds, Topics};
 ///
 /// # Cost
 ///
-/// A partition takes 72 bytes, and 56 more while a plan changes it. Each topic name is stored once.
-/// Buffers keep the capacity of the largest request built so far. A fetch that adds no partition
-/// and no topic allocates nothing.
+/// A partition takes 72 bytes, and 56 more while a request changes it. Each topic name is stored
+/// once. Buffers keep the capacity of the largest request built so far. A fetch that adds no
+/// partition and no topic allocates nothing.
 ///
 /// # Example
 ///
@@ -82,7 +82,7 @@ use topics::{KnownIds, Topics};
 /// assert_eq!(plan.to_send().len(), 0);
 /// ```
 ///
-/// # How a plan treats a partition
+/// # How a request treats a partition
 ///
 /// The session is keyed by topic *name* and partition, even if requests use topic ids.
 ///
@@ -102,7 +102,7 @@ use topics::{KnownIds, Topics};
 ///
 /// With (i, e) as the request's session id and epoch, the first matching row applies:
 ///
-/// | request | response | verdict | next |
+/// | request | response | result | next |
 /// | --- | --- | --- | --- |
 /// | any | `FETCH_SESSION_ID_NOT_FOUND` | [`Failed`](ResponseVerdict::Failed) | (0, 0) |
 /// | any | another error | [`Failed`](ResponseVerdict::Failed) | (i, 0) |
@@ -122,40 +122,40 @@ pub struct FetcherSession {
     leaked_session: LeakedSession,
     entries: Entries,
     topics: Topics,
-    known_ids: KnownIds,
+    topic_id_map: TopicIdMap,
     /// The session's partitions in session order, as slots of `entries`.
     order: Vec<u32>,
     /// Whether `order` is sorted by slot, so that comparing two slots compares their positions.
     is_order_sorted: bool,
-    /// The generation of the last builder or response. Each entry that was in that builder or
-    /// response has this value in `seen`.
+    /// A counter that increases with each builder and each response. Each entry that was in the
+    /// last builder or response has this value in `seen_generation`.
     generation: u32,
     /// Whether a builder was created and not built.
     has_open_builder: bool,
     /// While a builder is in progress: the slots of its new partitions, or of all its partitions if
     /// the request is full. Once an incremental request is built: the slots to send.
-    requested: Vec<u32>,
+    requested_slots: Vec<u32>,
     /// While a builder is in progress: the existing entries that it changed.
     changes: Changes,
     /// The last request's `toForget` partitions, then its `toReplace` partitions.
-    dropped: Vec<Dropped>,
+    forgotten_entries: Vec<ForgottenEntry>,
     /// While a request is built: its `toReplace` partitions.
-    replaced: Vec<Dropped>,
-    /// The number of `toForget` partitions in `dropped`.
-    forgotten_count: usize,
+    replaced: Vec<ForgottenEntry>,
+    /// The number of `toForget` partitions in `forgotten_entries`.
+    to_forget_count: usize,
     /// The counters that [`stats`](Self::stats) returns. The `partitions` gauge is not set here.
     counters: FetcherStats,
 }
 
-/// A partition that left the session, or that remains under another topic id.
+/// A partition in `toForget` or `toReplace`: it left the session, or its topic id changed.
 #[derive(Clone, Copy, Debug)]
-struct Dropped {
+struct ForgottenEntry {
     id: TopicId,
     topic: u32,
     partition: i32,
-    /// The index of the next dropped partition with the same topic and id.
+    /// The index of the next forgotten partition with the same topic and id.
     next: u32,
-    /// Whether this is the first dropped partition with this topic and id.
+    /// Whether this is the first forgotten partition with this topic and id.
     is_first: bool,
 }
 
@@ -171,16 +171,16 @@ impl FetcherSession {
             leaked_session: LeakedSession::default(),
             entries: Entries::new(hasher.clone()),
             topics: Topics::new(hash_seed),
-            known_ids: KnownIds::new(hasher),
+            topic_id_map: TopicIdMap::new(hasher),
             order: Vec::new(),
             is_order_sorted: true,
             generation: 0,
             has_open_builder: false,
-            requested: Vec::new(),
+            requested_slots: Vec::new(),
             changes: Changes::default(),
-            dropped: Vec::new(),
+            forgotten_entries: Vec::new(),
             replaced: Vec::new(),
-            forgotten_count: 0,
+            to_forget_count: 0,
             counters: FetcherStats::default(),
         }
     }
@@ -197,29 +197,30 @@ impl FetcherSession {
         self.next_metadata
     }
 
-    /// The session's partitions in session order, as of the last plan.
+    /// The session's partitions in session order, as of the last built request.
     pub fn partitions(&self) -> PlannedPartitions<'_> {
         PlannedPartitions::new(self, &self.order)
     }
 
-    /// The fetch parameters of this partition as of the last plan. O(1).
+    /// The fetch parameters of this partition as of the last built request. O(1).
     pub fn params(&self, topic: &str, partition: i32) -> Option<FetchParams> {
         let slot = self.entries.find(self.topics.find(topic)?, partition)?;
         let is_new = self.entries.get(slot).pending == PendingChange::NEW;
-        (!is_new).then(|| self.planned_data(slot).params())
+        (!is_new).then(|| self.last_request_data(slot).params())
     }
 
-    /// Resolves a topic id in a response to the last plan, from version 13 on. If an id was added
-    /// under several names, the first name wins. O(1).
+    /// Resolves a topic id in a response to the last built request, from version 13 on. If an id
+    /// was added under several names, the first name wins. O(1).
     pub fn topic_name(&self, id: TopicId) -> Option<&TopicName> {
-        let topic = self.known_ids.topic(id)?;
+        let topic = self.topic_id_map.topic(id)?;
         Some(self.topics.name(topic))
     }
 
-    /// The topic ids of the last plan with their names. Empty if the plan cannot use topic ids.
+    /// The topic ids of the last built request with their names. Empty if the request cannot use
+    /// topic ids.
     pub fn topic_names(&self) -> impl Iterator<Item = (TopicId, &TopicName)> {
-        let known = self.known_ids.iter();
-        known.map(|(id, topic)| (id, self.topics.name(topic)))
+        let topic_ids = self.topic_id_map.iter();
+        topic_ids.map(|(id, topic)| (id, self.topics.name(topic)))
     }
 
     /// Handles a request that could not be sent, or whose response was lost. The next request is
@@ -234,9 +235,9 @@ impl FetcherSession {
         self.next_metadata = self.next_metadata.next_close_existing();
     }
 
-    /// An entry's data as of the last plan. A dropped builder may have left other data in the
-    /// entry.
-    fn planned_data(&self, slot: u32) -> &PartitionData {
+    /// An entry's data as of the last built request. A dropped builder may have left other data in
+    /// the entry.
+    fn last_request_data(&self, slot: u32) -> &PartitionData {
         let entry = self.entries.get(slot);
         entry.previous_data(slot, &self.changes).unwrap_or(&entry.data)
     }
@@ -244,8 +245,8 @@ impl FetcherSession {
     /// Returns the generation for a new builder or response. No entry has this generation yet.
     fn next_generation(&mut self) -> u32 {
         if self.generation == u32::MAX {
-            self.entries.reset_seen();
-            self.known_ids.set_generation(1);
+            self.entries.reset_seen_generations();
+            self.topic_id_map.set_generation(1);
             self.generation = 1;
         }
         self.generation += 1;
@@ -347,27 +348,27 @@ impl FetcherSession {
         topic_names: impl IntoIterator<Item = (TopicId, &'a TopicName)>,
     ) -> Result<(), RestoreError> {
         let generation = self.next_generation();
-        self.known_ids.finish(Some(generation));
+        self.topic_id_map.finish(Some(generation));
         let mut has_names = false;
         for (id, name) in topic_names {
             has_names = true;
             if id.is_zero() {
                 return Err(RestoreError::ZeroTopicId { topic: name.clone() });
             }
-            if self.known_ids.topic(id).is_some() {
+            if self.topic_id_map.topic(id).is_some() {
                 return Err(RestoreError::DuplicateTopicId { id });
             }
             let Some(topic) = self.topics.find(name) else {
                 return Err(RestoreError::UnusedTopicId { id, topic: name.clone() });
             };
-            self.known_ids.bind(id, NO_SLOT, topic, generation);
+            self.topic_id_map.bind(id, NO_SLOT, topic, generation);
         }
-        self.known_ids.finish(has_names.then_some(generation));
+        self.topic_id_map.finish(has_names.then_some(generation));
         if !has_names {
             return Ok(());
         }
         let is_unnamed =
-            |partition: &SessionPartition<'_>| self.known_ids.topic(partition.id).is_none();
+            |partition: &SessionPartition<'_>| self.topic_id_map.topic(partition.id).is_none();
         let Some(partition) = self.partitions().find(is_unnamed) else { return Ok(()) };
         Err(RestoreError::UnnamedTopicId {
             id: partition.id,
@@ -430,13 +431,13 @@ mod tests {
             assert_eq!(sent, 3);
         }
         assert!(session.topics.len() <= 2, "{} topics", session.topics.len());
-        assert!(session.known_ids.len() <= 20, "{} ids", session.known_ids.len());
+        assert!(session.topic_id_map.len() <= 20, "{} ids", session.topic_id_map.len());
         assert!(session.entries.len() <= 6, "{} entries", session.entries.len());
 
         for index in 1..1_000 {
             fetch_once(&mut session, TopicId::from_u128(index), "recreated");
         }
-        assert!(session.known_ids.len() <= 20, "{} ids", session.known_ids.len());
+        assert!(session.topic_id_map.len() <= 20, "{} ids", session.topic_id_map.len());
     }
 
     #[test]

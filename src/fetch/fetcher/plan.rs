@@ -1,6 +1,7 @@
-//! The plan of a request: which partitions it lists, and in which order.
+//! The contents of a fetch request (Kafka: `FetchRequestData`): which partitions it lists, and in
+//! which order.
 
-use super::{Dropped, FetcherSession};
+use super::{FetcherSession, ForgottenEntry};
 use crate::fetch::request::{
     FIRST_VERSION_WITH_TOPIC_IDS, FetchMetadata, FetchParams, PartitionRequest,
 };
@@ -50,7 +51,7 @@ pub struct PlannedTopic<'a, P> {
 
 /// The contents of the next request. Kafka: `FetchRequestData`.
 ///
-/// The session already contains the planned partitions. If the request is not sent, call
+/// The session already contains the request's partitions. If the request is not sent, call
 /// [`FetcherSession::handle_error`].
 #[derive(Clone, Copy, Debug)]
 #[must_use = "the session counts on the request to be sent, or on `handle_error`"]
@@ -84,7 +85,7 @@ impl<'a> FetchPlan<'a> {
     /// Whether the session is empty and the request forgets no partition. A follower does not send
     /// such a request.
     pub fn is_empty(&self) -> bool {
-        self.session.order.is_empty() && self.session.forgotten_count == 0
+        self.session.order.is_empty() && self.session.to_forget_count == 0
     }
 
     /// The partitions that the request lists. A full request lists all partitions. An incremental
@@ -96,14 +97,14 @@ impl<'a> FetchPlan<'a> {
 
     /// The session's partitions that were not added to the builder, in the order of the session.
     pub fn to_forget(&self) -> ForgottenPartitions<'a> {
-        let (forgotten, _) = self.dropped();
+        let (forgotten, _) = self.split_forgotten();
         self.forgotten_partitions(forgotten)
     }
 
     /// The partitions whose topic id changed, in the order of the session, with their *old* ids.
     /// From version 13 on the request forgets them too.
     pub fn to_replace(&self) -> ForgottenPartitions<'a> {
-        let (_, replaced) = self.dropped();
+        let (_, replaced) = self.split_forgotten();
         self.forgotten_partitions(replaced)
     }
 
@@ -157,19 +158,19 @@ impl<'a> FetchPlan<'a> {
         version: i16,
     ) -> impl Iterator<Item = PlannedTopic<'a, impl Iterator<Item = i32> + use<'a>>> + use<'a> {
         let session = self.session;
-        let listed = if version >= FIRST_VERSION_WITH_TOPIC_IDS {
-            &session.dropped[..]
+        let entries_to_forget = if version >= FIRST_VERSION_WITH_TOPIC_IDS {
+            &session.forgotten_entries[..]
         } else {
-            self.dropped().0
+            self.split_forgotten().0
         };
-        let first_partitions = listed.iter().filter(|dropped| dropped.is_first);
+        let first_partitions = entries_to_forget.iter().filter(|forgotten| forgotten.is_first);
         first_partitions.map(move |first| PlannedTopic {
             id: first.id,
             name: session.topics.name(first.topic),
-            partitions: core::iter::successors(Some(first), |dropped| {
-                listed.get(dropped.next as usize)
+            partitions: core::iter::successors(Some(first), |forgotten| {
+                entries_to_forget.get(forgotten.next as usize)
             })
-            .map(|dropped| dropped.partition),
+            .map(|forgotten| forgotten.partition),
         })
     }
 
@@ -177,18 +178,18 @@ impl<'a> FetchPlan<'a> {
         if self.session.next_metadata.is_full() {
             &self.session.order
         } else {
-            &self.session.requested
+            &self.session.requested_slots
         }
     }
 
     /// The `toForget` partitions and the `toReplace` partitions.
-    fn dropped(&self) -> (&'a [Dropped], &'a [Dropped]) {
-        let dropped = &self.session.dropped;
-        dropped.split_at_checked(self.session.forgotten_count).unwrap_or_default()
+    fn split_forgotten(&self) -> (&'a [ForgottenEntry], &'a [ForgottenEntry]) {
+        let forgotten = &self.session.forgotten_entries;
+        forgotten.split_at_checked(self.session.to_forget_count).unwrap_or_default()
     }
 
-    fn forgotten_partitions(&self, dropped: &'a [Dropped]) -> ForgottenPartitions<'a> {
-        ForgottenPartitions { session: self.session, dropped: dropped.iter() }
+    fn forgotten_partitions(&self, forgotten: &'a [ForgottenEntry]) -> ForgottenPartitions<'a> {
+        ForgottenPartitions { session: self.session, forgotten_entries: forgotten.iter() }
     }
 }
 
@@ -211,12 +212,12 @@ impl<'a> Iterator for PlannedPartitions<'a> {
 
     fn next(&mut self) -> Option<Self::Item> {
         let slot = *self.slots.next()?;
-        let planned_data = self.session.planned_data(slot);
+        let last_request_data = self.session.last_request_data(slot);
         Some(SessionPartition {
-            id: planned_data.id,
+            id: last_request_data.id,
             topic: self.session.topics.name(self.session.entries.get(slot).topic),
-            partition: planned_data.partition,
-            params: planned_data.params(),
+            partition: last_request_data.partition,
+            params: last_request_data.params(),
         })
     }
 
@@ -231,23 +232,23 @@ impl ExactSizeIterator for PlannedPartitions<'_> {}
 #[derive(Clone, Debug)]
 pub struct ForgottenPartitions<'a> {
     session: &'a FetcherSession,
-    dropped: slice::Iter<'a, Dropped>,
+    forgotten_entries: slice::Iter<'a, ForgottenEntry>,
 }
 
 impl<'a> Iterator for ForgottenPartitions<'a> {
     type Item = ForgottenPartition<'a>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let dropped = self.dropped.next()?;
+        let forgotten = self.forgotten_entries.next()?;
         Some(ForgottenPartition {
-            id: dropped.id,
-            topic: self.session.topics.name(dropped.topic),
-            partition: dropped.partition,
+            id: forgotten.id,
+            topic: self.session.topics.name(forgotten.topic),
+            partition: forgotten.partition,
         })
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {
-        self.dropped.size_hint()
+        self.forgotten_entries.size_hint()
     }
 }
 

@@ -109,9 +109,9 @@ impl ResponseVerdict {
 }
 
 impl FetcherSession {
-    /// Handles the response to the last plan. Returns whether its partitions may be processed, and
-    /// sets the [metadata](Self::next_metadata) of the next request, as listed in the docs of
-    /// [`FetcherSession`].
+    /// Handles the response to the last built request. Returns whether its partitions may be
+    /// processed, and sets the [metadata](Self::next_metadata) of the next request, as listed in
+    /// the docs of [`FetcherSession`].
     ///
     /// `topics` are the topics of the response. They are not read if there is a top-level error.
     /// O(partitions in the response).
@@ -201,7 +201,7 @@ impl FetcherSession {
             let topic = if version < FIRST_VERSION_WITH_TOPIC_IDS {
                 self.topics.find(name)
             } else {
-                let topic = self.known_ids.topic(id);
+                let topic = self.topic_id_map.topic(id);
                 if topic.is_none() {
                     // The zero id is skipped, even if it has partitions.
                     counts.extra.extra_topic_ids += usize::from(!id.is_zero());
@@ -217,8 +217,8 @@ impl FetcherSession {
                     continue;
                 };
                 let entry = self.entries.get_mut(slot);
-                counts.in_session += usize::from(entry.seen != generation);
-                entry.seen = generation;
+                counts.in_session += usize::from(entry.seen_generation != generation);
+                entry.seen_generation = generation;
                 debug_assert!(entry.pending != PendingChange::NEW, "no request builder is open");
             }
         }

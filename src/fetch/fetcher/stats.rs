@@ -7,7 +7,7 @@ use super::{FetcherSession, ResponseVerdict};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct FetcherStats {
-    /// The partitions of the last plan.
+    /// The partitions of the last built request.
     pub partitions: u64,
     /// The full responses that opened a session. If this count keeps rising, sessions are being
     /// evicted or are failing.

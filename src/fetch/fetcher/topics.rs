@@ -8,16 +8,17 @@ use core::mem;
 use foldhash::fast::FixedState;
 use hashbrown::HashTable;
 
-/// A topic that entries of the session, or of the last plan, refer to.
+/// A topic that entries of the session, or of the last built request, refer to.
 #[derive(Clone, Debug)]
 struct Topic {
     name: TopicName,
     /// The number of entries of this topic.
-    entries: u32,
-    /// A lookup hint: the index of the topic's id in `KnownIds` when the topic was last added.
+    entry_count: u32,
+    /// A lookup hint: the index of the topic's id in `TopicIdMap` when the topic was last added.
     id_index: u32,
-    /// The index of the topic's last dropped partition. It may be left over from an earlier plan.
-    last_dropped: u32,
+    /// The index of the topic's last forgotten partition. It may be left over from an earlier
+    /// request.
+    last_forgotten: u32,
 }
 
 impl Named for Topic {
@@ -29,28 +30,28 @@ impl Named for Topic {
 /// The topics, each with an index.
 #[derive(Clone, Debug)]
 pub(super) struct Topics {
-    all: Registry<Topic>,
-    /// Topics without entries. The last plan may still refer to them.
+    registry: Registry<Topic>,
+    /// Topics without entries. The last built request may still refer to them.
     unused: Vec<u32>,
 }
 
 impl Topics {
     pub(super) fn new(hash_seed: u64) -> Self {
-        Self { all: Registry::new(hash_seed), unused: Vec::new() }
+        Self { registry: Registry::new(hash_seed), unused: Vec::new() }
     }
 
     #[cfg(test)]
     pub(super) fn len(&self) -> usize {
-        self.all.len()
+        self.registry.len()
     }
 
     fn get(&self, index: u32) -> &Topic {
-        let topic = self.all.get(index);
+        let topic = self.registry.get(index);
         topic.unwrap_or_else(|| unreachable!("entries and plans name topics that are there"))
     }
 
     fn get_mut(&mut self, index: u32) -> &mut Topic {
-        let topic = self.all.get_mut(index);
+        let topic = self.registry.get_mut(index);
         topic.unwrap_or_else(|| unreachable!("entries and plans name topics that are there"))
     }
 
@@ -61,42 +62,42 @@ impl Topics {
     /// Whether the topic with this index, if there is one, has this name.
     #[inline]
     pub(super) fn has_name(&self, index: u32, name: &str) -> bool {
-        self.all.get(index).is_some_and(|topic| names_equal(&topic.name, name))
+        self.registry.get(index).is_some_and(|topic| names_equal(&topic.name, name))
     }
 
     pub(super) fn find(&self, name: &str) -> Option<u32> {
-        self.all.find(name)
+        self.registry.find(name)
     }
 
     /// The index of the topic with this name, which is inserted if it is absent.
     pub(super) fn intern(&mut self, name: &str) -> u32 {
-        self.all.find_or_insert(name, || Topic {
+        self.registry.find_or_insert(name, || Topic {
             name: TopicName::from(name),
-            entries: 0,
+            entry_count: 0,
             id_index: NO_SLOT,
-            last_dropped: NO_SLOT,
+            last_forgotten: NO_SLOT,
         })
     }
 
-    /// The likely index of the topic's id among the known ids.
+    /// The likely index of the topic's id in `TopicIdMap`.
     pub(super) fn id_index(&mut self, index: u32) -> &mut u32 {
         &mut self.get_mut(index).id_index
     }
 
-    /// Records that a plan drops a partition of the topic. Returns the index of the topic's
-    /// previous dropped partition.
-    pub(super) fn record_dropped(&mut self, index: u32, dropped: u32) -> u32 {
-        mem::replace(&mut self.get_mut(index).last_dropped, dropped)
+    /// Records that a request forgets a partition of the topic. Returns the index of the topic's
+    /// previous forgotten partition.
+    pub(super) fn record_forgotten(&mut self, index: u32, forgotten: u32) -> u32 {
+        mem::replace(&mut self.get_mut(index).last_forgotten, forgotten)
     }
 
     pub(super) fn entry_added(&mut self, index: u32) {
-        self.get_mut(index).entries += 1;
+        self.get_mut(index).entry_count += 1;
     }
 
     pub(super) fn entry_removed(&mut self, index: u32) {
         let topic = self.get_mut(index);
-        topic.entries -= 1;
-        if topic.entries == 0 {
+        topic.entry_count -= 1;
+        if topic.entry_count == 0 {
             self.unused.push(index);
         }
     }
@@ -104,7 +105,7 @@ impl Topics {
     /// Removes the topics without entries.
     pub(super) fn remove_unused(&mut self) {
         while let Some(index) = self.unused.pop() {
-            self.all.remove(index);
+            self.registry.remove(index);
         }
     }
 }
@@ -130,12 +131,12 @@ fn names_equal(one: &str, other: &str) -> bool {
         }
 }
 
-/// The number of unused ids that are kept before `KnownIds::begin` considers removing them.
+/// The number of unused ids that are kept before `TopicIdMap::begin` considers removing them.
 const TOLERATED_UNUSED_IDS: usize = 16;
 
 /// A topic id, with its topic in the last finished builder and in the builder in progress.
 #[derive(Clone, Copy, Debug)]
-struct KnownId {
+struct TopicIdBindings {
     id: TopicId,
     bindings: [Binding; 2],
 }
@@ -147,7 +148,7 @@ struct Binding {
     topic: u32,
 }
 
-impl KnownId {
+impl TopicIdBindings {
     fn topic(&self, generation: u32) -> Option<u32> {
         let mut bindings = self.bindings.iter();
         bindings.find(|it| it.generation == generation).map(|it| it.topic)
@@ -158,8 +159,8 @@ impl KnownId {
 ///
 /// Each builder has its own generation. Generation 0 means no builder.
 #[derive(Clone, Debug)]
-pub(super) struct KnownIds {
-    ids: Vec<KnownId>,
+pub(super) struct TopicIdMap {
+    ids: Vec<TopicIdBindings>,
     index: HashTable<u32>,
     hasher: FixedState,
     /// The generation of the last finished builder; 0 if its request does not use topic ids.
@@ -171,7 +172,7 @@ pub(super) struct KnownIds {
 }
 
 #[allow(clippy::indexing_slicing, reason = "`index` holds only valid indexes into `ids`")]
-impl KnownIds {
+impl TopicIdMap {
     pub(super) fn new(hasher: FixedState) -> Self {
         Self {
             ids: Vec::new(),
@@ -197,7 +198,9 @@ impl KnownIds {
     /// All ids of the request built last, with their topics.
     pub(super) fn iter(&self) -> impl Iterator<Item = (TopicId, u32)> {
         let built_generation = self.generation();
-        self.ids.iter().filter_map(move |known| Some((known.id, known.topic(built_generation?)?)))
+        self.ids.iter().filter_map(move |id_bindings| {
+            Some((id_bindings.id, id_bindings.topic(built_generation?)?))
+        })
     }
 
     /// Starts a builder: discards the ids of an unfinished builder, and drops unused ids if there
@@ -208,30 +211,34 @@ impl KnownIds {
             return;
         }
         let built_generation = self.built_generation;
-        self.ids.retain(|known| built_generation != 0 && known.topic(built_generation).is_some());
+        self.ids.retain(|id_bindings| {
+            built_generation != 0 && id_bindings.topic(built_generation).is_some()
+        });
         self.index.clear();
         for index in (0..).take(self.ids.len()) {
             self.add_to_index(index);
         }
     }
 
-    /// Binds `id` to `topic` in the builder `generation`, unless that builder has already bound
-    /// `id`. Returns the index of `id`. If `hint` is that index, no hash lookup is needed.
+    /// Binds `id` to `topic` in the builder with this `generation`, unless that builder has already
+    /// bound `id`. Returns the index of `id`. If `hint` is that index, no hash lookup is needed.
     pub(super) fn bind(&mut self, id: TopicId, hint: u32, topic: u32, generation: u32) -> u32 {
         let binding = Binding { generation, topic };
-        let hinted = self.ids.get(hint as usize).filter(|known| known.id == id);
+        let hinted = self.ids.get(hint as usize).filter(|id_bindings| id_bindings.id == id);
         let index = hinted.map(|_| hint).or_else(|| self.index(id));
         let index = index.unwrap_or_else(|| self.add(id));
-        let known = &mut self.ids[index as usize];
-        if known.topic(generation).is_none() {
-            let free_binding = usize::from(known.bindings[0].generation == self.built_generation);
-            known.bindings[free_binding] = binding;
+        let id_bindings = &mut self.ids[index as usize];
+        if id_bindings.topic(generation).is_none() {
+            let free_binding =
+                usize::from(id_bindings.bindings[0].generation == self.built_generation);
+            id_bindings.bindings[free_binding] = binding;
             self.pending_count += 1;
         }
         index
     }
 
-    /// Finishes the builder `generation`. Pass `None` if its request does not use topic ids.
+    /// Finishes the builder with this `generation`. Pass `None` if its request does not use topic
+    /// ids.
     pub(super) fn finish(&mut self, generation: Option<u32>) {
         self.built_generation = generation.unwrap_or(0);
         self.built_count = generation.map_or(0, |_| self.pending_count);
@@ -240,7 +247,7 @@ impl KnownIds {
     /// Changes the generation of the last finished builder, if there is one, to `generation`.
     pub(super) fn set_generation(&mut self, generation: u32) {
         let built_generation = self.built_generation;
-        for binding in self.ids.iter_mut().flat_map(|known| &mut known.bindings) {
+        for binding in self.ids.iter_mut().flat_map(|id_bindings| &mut id_bindings.bindings) {
             binding.generation = if built_generation != 0 && binding.generation == built_generation
             {
                 generation
@@ -269,7 +276,7 @@ impl KnownIds {
         let unbound = Binding { generation: 0, topic: NO_SLOT };
         // Each id was added with a partition, and the number of partitions is limited.
         let index = u32::try_from(self.ids.len()).unwrap_or(NO_SLOT);
-        self.ids.push(KnownId { id, bindings: [unbound; 2] });
+        self.ids.push(TopicIdBindings { id, bindings: [unbound; 2] });
         self.add_to_index(index);
         index
     }

@@ -1,4 +1,4 @@
-//! The three records of a member of a streams group.
+//! The record values of a streams group member: metadata, target assignment and current assignment.
 
 use alloc::string::String;
 use alloc::vec::Vec;

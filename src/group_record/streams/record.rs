@@ -1,4 +1,4 @@
-//! Whole records of streams groups.
+//! Encoding and decoding of the records of streams groups, each a key with its value.
 
 use alloc::vec::Vec;
 
@@ -90,16 +90,16 @@ impl<'a> StreamsGroupRecord<'a> {
         let group_id = id("group id");
         let value = match key_type {
             METADATA => Value::Metadata(value.map(StreamsGroupMetadataValue::read).transpose()?),
-            TOPOLOGY => Value::Topology(read(value)?),
+            TOPOLOGY => Value::Topology(read_value(value)?),
             TARGET_ASSIGNMENT_METADATA => Value::TargetAssignmentMetadata(
                 value.map(StreamsGroupTargetAssignmentMetadataValue::read).transpose()?,
             ),
-            MEMBER_METADATA => Value::MemberMetadata(id("member id")?, read(value)?),
+            MEMBER_METADATA => Value::MemberMetadata(id("member id")?, read_value(value)?),
             TARGET_ASSIGNMENT_MEMBER => {
-                Value::TargetAssignmentMember(id("member id")?, read(value)?)
+                Value::TargetAssignmentMember(id("member id")?, read_value(value)?)
             }
             CURRENT_MEMBER_ASSIGNMENT => {
-                Value::CurrentMemberAssignment(id("member id")?, read(value)?)
+                Value::CurrentMemberAssignment(id("member id")?, read_value(value)?)
             }
             key_type => return Err(GroupRecordError::KeyType { key_type }),
         };
@@ -133,25 +133,25 @@ impl<'a> StreamsGroupRecord<'a> {
         use StreamsRecordValue as Value;
         match &self.value {
             Value::Metadata(Some(value)) => value.encode(out),
-            Value::Topology(Some(value)) => put(value, out),
+            Value::Topology(Some(value)) => put_value(value, out),
             Value::TargetAssignmentMetadata(Some(value)) => value.put(out),
-            Value::MemberMetadata(_, Some(value)) => put(value, out),
-            Value::TargetAssignmentMember(_, Some(value)) => put(value, out),
-            Value::CurrentMemberAssignment(_, Some(value)) => put(value, out),
+            Value::MemberMetadata(_, Some(value)) => put_value(value, out),
+            Value::TargetAssignmentMember(_, Some(value)) => put_value(value, out),
+            Value::CurrentMemberAssignment(_, Some(value)) => put_value(value, out),
             _ => return false,
         }
         true
     }
 }
 
-fn read<T: Flexible>(value: Option<&[u8]>) -> Result<Option<T>, GroupRecordError> {
+fn read_value<T: Flexible>(value: Option<&[u8]>) -> Result<Option<T>, GroupRecordError> {
     let Some(value) = value else { return Ok(None) };
     let mut reader = Reader::new(value);
     read_version(&mut reader, VERSION)?;
     Ok(Some(T::read(&mut reader)?))
 }
 
-fn put(value: &impl Flexible, out: &mut Vec<u8>) {
+fn put_value(value: &impl Flexible, out: &mut Vec<u8>) {
     VERSION.put(out);
     value.put(out);
 }

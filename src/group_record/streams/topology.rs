@@ -5,8 +5,8 @@ use alloc::vec::Vec;
 
 use crate::codec::{Nullable, flexible_struct};
 
-/// What a Kafka Streams application reads and writes. All lists are in the order in which the
-/// client has sent them.
+/// The topology of a Kafka Streams application: the topics that it reads and writes. All lists are
+/// in the order in which the client sent them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_structs, reason = "the fields of the only version")]
 #[doc(alias = "StreamsGroupTopologyValue")]

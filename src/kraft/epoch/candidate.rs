@@ -145,7 +145,7 @@ impl Prospective {
         self.election_timer.remaining_ms(now)
     }
 
-    /// Records a pre-vote. A voter may change its response: a pre-vote is not binding.
+    /// Records a pre-vote. Unlike in a standard vote, a voter may change its response.
     pub(super) fn record_vote(&mut self, id: i32, granted: bool) -> Result<bool, RecordVoteError> {
         if id == self.local_id && !granted {
             return Err(RecordVoteError::OwnVote);

@@ -71,7 +71,7 @@ pub struct Follower {
 impl Follower {
     /// The period of the update-voter timer, as a multiple of the fetch timeout. Once per period, a
     /// follower checks whether it must send `UpdateRaftVoter`.
-    pub(in crate::kraft) const UPDATE_VOTER_FACTOR: i64 = 2;
+    pub(in crate::kraft) const UPDATE_VOTER_PERIOD_MULTIPLIER: i64 = 2;
 
     /// The leader's id.
     pub const fn leader_id(&self) -> i32 {
@@ -120,7 +120,7 @@ impl Follower {
 
     /// Restarts the timer of [`update_voter_due`](Self::update_voter_due).
     pub fn restart_update_voter(&mut self, now: Monotonic) {
-        let period = self.fetch_timeout_ms.saturating_mul(Self::UPDATE_VOTER_FACTOR);
+        let period = self.fetch_timeout_ms.saturating_mul(Self::UPDATE_VOTER_PERIOD_MULTIPLIER);
         self.update_voter_timer.reset(period, now);
     }
 
@@ -161,7 +161,7 @@ impl Follower {
     }
 }
 
-/// A replica that led this epoch and will neither lead nor vote in it again.
+/// A replica that was the leader of this epoch, and will neither lead nor vote in this epoch again.
 ///
 /// The persisted state still names this replica as leader. When the election timeout expires, the
 /// replica transitions to the next epoch, so that no peer's response names it as the current

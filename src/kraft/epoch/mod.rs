@@ -14,7 +14,7 @@ use crate::kraft::voters::{Endpoints, ReplicaKey};
 
 /// A replica's role in its epoch.
 ///
-#[doc = include_str!("../../../docs/pictures/epoch_states.svg")]
+#[doc = include_str!("../../../docs/diagrams/epoch_states.svg")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ReplicaRole {
@@ -125,13 +125,13 @@ impl EpochState {
     /// this state. Only version 0 of the quorum-state file stores the voter ids.
     pub fn election(&self) -> ElectionState {
         let (epoch, leader_id, voted_key) = (self.epoch(), self.leader_id(), self.voted_key());
-        let with = |voters: &[i32]| {
+        let with_voters = |voters: &[i32]| {
             ElectionState::new(epoch, leader_id, voted_key, voters.iter().copied())
         };
         match self {
-            Self::Unattached(state) => with(&state.voters),
-            Self::Follower(state) => with(&state.voters),
-            Self::Resigned(state) => with(&state.voters),
+            Self::Unattached(state) => with_voters(&state.voters),
+            Self::Follower(state) => with_voters(&state.voters),
+            Self::Resigned(state) => with_voters(&state.voters),
             Self::Prospective(Prospective { tally, .. })
             | Self::Candidate(Candidate { tally, .. }) => {
                 let voters = tally.votes().map(|(key, _)| key.id);
@@ -148,8 +148,8 @@ impl EpochState {
     ///
     /// # Errors
     ///
-    /// The replica is neither prospective nor a candidate, `id` is not a voter, or a binding vote
-    /// contradicts the voter's earlier response.
+    /// The replica is neither prospective nor a candidate, `id` is not a voter, or a standard vote
+    /// (not a pre-vote) contradicts the voter's earlier response.
     pub fn record_vote(&mut self, id: i32, granted: bool) -> Result<bool, RecordVoteError> {
         match self {
             Self::Prospective(state) => state.record_vote(id, granted),

@@ -40,13 +40,13 @@ pub enum InitialQuorum {
     NoControllers,
 }
 
-/// A directory of the node.
+/// A log directory of the node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct LogDirectory<'a> {
-    /// Its path.
+    /// The directory's path.
     pub path: &'a str,
-    /// Whether it holds a `meta.properties` already.
+    /// Whether the directory already contains a `meta.properties`.
     pub is_formatted: bool,
 }
 
@@ -62,7 +62,7 @@ pub struct FormatRequest<'a> {
     pub initial_quorum: InitialQuorum,
     /// The level of the feature `kraft.version`, if it is given.
     pub kraft_version: Option<i16>,
-    /// All directories.
+    /// All log directories, including the metadata log directory.
     pub directories: Vec<LogDirectory<'a>>,
     /// The directory that holds the metadata log. If this is `None`, no bootstrap checkpoint is
     /// written.
@@ -100,7 +100,7 @@ pub struct FormatPlan {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct NewDirectory {
-    /// Its path.
+    /// The directory's path.
     pub path: String,
     /// The `directory.id` of its `meta.properties`.
     pub id: DirectoryId,
@@ -112,7 +112,7 @@ pub struct NewDirectory {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum DirectoryKind {
-    /// Partitions only.
+    /// A data directory: it contains topic partitions, but not the metadata log.
     Data,
     /// The metadata log; no initial voters were specified.
     StaticMetadata,

@@ -37,8 +37,8 @@ pub struct NodeConfig {
     pub voters: StaticVoters,
     /// `controller.quorum.bootstrap.servers`.
     pub bootstrap_servers: BootstrapServers,
-    /// `controller.listener.names`, as they are written. The first is the default listener, by
-    /// which replicas reach each other.
+    /// `controller.listener.names`, not normalised. The first is the default listener, which
+    /// replicas use to connect to each other.
     pub controller_listener_names: Vec<String>,
     /// `listeners`, with the names upper-cased; a host may be empty.
     pub listeners: Vec<Endpoint>,
@@ -100,7 +100,7 @@ impl NodeConfig {
     }
 
     /// The advertised addresses of a controller, in the order of `controller.listener.names`. An
-    /// empty host stands for the machine's own name.
+    /// empty host means the machine's canonical host name.
     ///
     /// For each name, the entry in `advertised.listeners` is used, or else the entry in
     /// `listeners`. If the default listener's host is empty or `0.0.0.0`, the node's address in the
@@ -127,8 +127,9 @@ impl NodeConfig {
     /// The advertised addresses of a broker.
     fn advertised_broker_listeners(&self) -> impl Iterator<Item = &Endpoint> {
         let has_broker = !matches!(self.roles, Some(ProcessRoles::Controller));
-        let explicit = !self.advertised_listeners.is_empty();
-        let listeners = if explicit { &self.advertised_listeners } else { &self.listeners };
+        let has_advertised_listeners = !self.advertised_listeners.is_empty();
+        let listeners =
+            if has_advertised_listeners { &self.advertised_listeners } else { &self.listeners };
         listeners
             .iter()
             .filter(move |endpoint| has_broker && !self.is_controller_listener(endpoint))

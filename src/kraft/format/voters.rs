@@ -48,7 +48,7 @@ impl FromStr for Address {
     }
 }
 
-/// `controller.quorum.bootstrap.servers`: the nodes to ask for the leader while none is known.
+/// `controller.quorum.bootstrap.servers`: the nodes used to discover the leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BootstrapServers {
     addresses: Vec<Address>,
@@ -74,7 +74,7 @@ impl FromStr for BootstrapServers {
     type Err = AddressError;
 
     fn from_str(text: &str) -> Result<Self, AddressError> {
-        Ok(Self { addresses: entries(text).map(str::parse).collect::<Result<_, _>>()? })
+        Ok(Self { addresses: split_config_list(text).map(str::parse).collect::<Result<_, _>>()? })
     }
 }
 
@@ -129,7 +129,7 @@ impl FromStr for StaticVoters {
             Ok((id.parse().map_err(|_| malformed())?, address.parse()?))
         };
         let mut addresses = BTreeMap::new();
-        for entry in entries(text) {
+        for entry in split_config_list(text) {
             let (id, address) = voter(entry)?;
             addresses.insert(id, address);
         }
@@ -139,7 +139,7 @@ impl FromStr for StaticVoters {
 
 /// Splits a comma-separated config value. An empty string has no entries; two commas in a row yield
 /// an empty entry.
-fn entries(text: &str) -> impl Iterator<Item = &str> {
+fn split_config_list(text: &str) -> impl Iterator<Item = &str> {
     let text = text.trim();
     let entries = text.split(',').map(str::trim);
     entries.take(if text.is_empty() { 0 } else { usize::MAX })
@@ -234,8 +234,8 @@ impl DynamicVoter {
         self.directory_id
     }
 
-    /// The voter as it is written to the bootstrap checkpoint: with one listener, and with levels 0
-    /// and 1 of `kraft.version`. Its host is formatted as in Java: an IPv6 address is written in
+    /// The voter as it is written to the bootstrap checkpoint: with one listener, and with support
+    /// for `kraft.version` 0 and 1. Its host is formatted as in Java: an IPv6 address is written in
     /// full.
     pub fn to_voter_node(&self, listener: &ListenerName) -> VoterNode {
         let endpoint = Endpoint::new(listener.clone(), format_like_java(&self.host), self.port);
@@ -347,8 +347,8 @@ impl FromStr for DynamicVoters {
     type Err = ParseVotersError;
 
     fn from_str(text: &str) -> Result<Self, ParseVotersError> {
-        let pieces = trim(text).split(',').filter(|piece| !piece.is_empty());
-        Self::new(pieces.map(str::parse).collect::<Result<Vec<_>, _>>()?)
+        let voter_strings = trim(text).split(',').filter(|voter_string| !voter_string.is_empty());
+        Self::new(voter_strings.map(str::parse).collect::<Result<Vec<_>, _>>()?)
     }
 }
 

@@ -29,11 +29,11 @@ pub struct QuorumDescription {
     pub leader_epoch: i32,
     /// The high watermark; -1 if it is not known yet.
     pub high_watermark: i64,
-    /// The voters, by id.
+    /// The voters, sorted by id.
     pub voters: Vec<ReplicaDescription>,
-    /// The observers, by key.
+    /// The observers, sorted by replica key.
     pub observers: Vec<ReplicaDescription>,
-    /// Each voter's endpoints, by id; from version 2 on.
+    /// Each voter's endpoints, sorted by id; from version 2 on.
     pub nodes: Vec<NodeDescription>,
 }
 

@@ -34,7 +34,7 @@ pub struct Election {
     pub epoch_start_offset: i64,
     /// The latest voter set in the leader's log, or else the static voters.
     pub voters: VoterSet,
-    /// The latest level of `kraft.version` in the leader's log.
+    /// The latest `kraft.version` in the leader's log.
     pub kraft_version: KRaftVersion,
     /// The ids of the voters that voted for the leader.
     pub granting_voters: Vec<i32>,
@@ -42,7 +42,7 @@ pub struct Election {
     pub fetch_timeout_ms: u32,
 }
 
-/// Why a [`Leader`] rejects a call; nothing has changed then.
+/// Why a [`Leader`] rejects a call. Its state is unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum LeaderError {
@@ -102,12 +102,13 @@ impl LeaderError {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Upgrade {
-    /// The epoch started at level 1 or above: there is nothing to upgrade to.
+    /// The epoch started at `kraft.version` 1 or above: there is nothing to upgrade to.
     NotNeeded,
-    /// The epoch started at level 0. Holds the volatile voters: the static voters, updated by their
-    /// `UpdateRaftVoter` requests. They are kept in memory, and lost when the epoch ends.
+    /// The epoch started at `kraft.version` 0. Holds the volatile voters: the static voters,
+    /// updated by their `UpdateRaftVoter` requests. They are kept in memory, and lost when the
+    /// epoch ends.
     Collecting(VoterSet),
-    /// An upgrade to this level was accepted.
+    /// An upgrade to this `kraft.version` was accepted.
     Requested(KRaftVersion),
 }
 
@@ -182,7 +183,7 @@ pub struct Leader {
     /// The leader's flushed offset, up to which its own log counts towards the high watermark.
     flushed_offset: Option<i64>,
     high_watermark: HighWatermark,
-    /// The interval in which a majority must fetch.
+    /// The check-quorum timer: a majority of voters must fetch before it expires.
     check_quorum: PeriodicTimer,
     begin_quorum: PeriodicTimer,
     is_resign_requested: bool,
@@ -211,7 +212,7 @@ impl Leader {
             Upgrade::Collecting(updated.unwrap_or_else(|_| voters.clone()))
         };
         let fetch_timeout_ms = i64::from(election.fetch_timeout_ms);
-        let check_ms = fetch_timeout_ms.saturating_mul(3) / 2;
+        let check_quorum_ms = fetch_timeout_ms.saturating_mul(3) / 2;
         Ok(Self {
             epoch,
             granting_voters: election.granting_voters,
@@ -220,7 +221,10 @@ impl Leader {
             log_end_offset: epoch_start_offset,
             flushed_offset: None,
             high_watermark: HighWatermark::new(epoch_start_offset),
-            check_quorum: PeriodicTimer { timer: Timer::new(check_ms, now), period_ms: check_ms },
+            check_quorum: PeriodicTimer {
+                timer: Timer::new(check_quorum_ms, now),
+                period_ms: check_quorum_ms,
+            },
             // Due at once, and then every half fetch timeout, at least 1 ms apart.
             begin_quorum: PeriodicTimer {
                 timer: Timer::new(0, now),
@@ -387,12 +391,12 @@ impl Leader {
     fn advance_high_watermark(&mut self) -> Option<i64> {
         let (leader, flushed) = (self.local.key, self.flushed_offset);
         let has_unflushed = flushed < Some(self.log_end_offset);
-        let ends = self.replicas.voters.iter().map(|voter| {
+        let end_offsets = self.replicas.voters.iter().map(|voter| {
             let is_leader = voter.state.key.matches(&leader);
             let end = voter.state.end_offset;
             (if is_leader && has_unflushed { end.min(flushed) } else { end }).unwrap_or(-1)
         });
-        self.high_watermark.advance(ends)
+        self.high_watermark.advance(end_offsets)
     }
 
     /// The latest voter set of the leader's log, committed or not. Majorities are counted over it.
@@ -400,12 +404,12 @@ impl Leader {
         self.replicas.voter_set()
     }
 
-    /// The state of each voter, by id.
+    /// The state of each voter, sorted by id.
     pub fn voter_states(&self) -> impl ExactSizeIterator<Item = &ReplicaState> {
         self.replicas.voters.iter().map(|voter| &voter.state)
     }
 
-    /// The state of each observer, by key.
+    /// The state of each observer, sorted by replica key.
     pub fn observer_states(&self) -> impl ExactSizeIterator<Item = &ReplicaState> {
         self.replicas.observers.iter()
     }
@@ -475,7 +479,7 @@ impl Leader {
         matches!(self.replicas.voters.as_slice(), [Voter { state, .. }] if state.key.id == self.id())
     }
 
-    /// Milliseconds until `BeginQuorumEpoch` is due; 0 if it is.
+    /// Milliseconds until the next `BeginQuorumEpoch` requests are due; 0 if they are due now.
     pub fn begin_quorum_remaining_ms(&self, now: Monotonic) -> i64 {
         self.begin_quorum.timer.remaining_ms(now)
     }
@@ -501,7 +505,7 @@ impl Leader {
     }
 
     /// The static voters, updated by their `UpdateRaftVoter` requests. `None` if the epoch started
-    /// at level 1 or an upgrade was accepted.
+    /// at `kraft.version` 1 or an upgrade was accepted.
     pub const fn volatile_voters(&self) -> Option<&VoterSet> {
         match &self.upgrade {
             Upgrade::Collecting(voters) => Some(voters),
@@ -528,7 +532,7 @@ impl Leader {
         }
     }
 
-    /// Records that an upgrade to this level was accepted.
+    /// Records that an upgrade to this `kraft.version` was accepted.
     pub(in crate::kraft) fn request_version(&mut self, level: KRaftVersion) {
         self.upgrade = Upgrade::Requested(level);
     }

@@ -257,7 +257,7 @@ impl Observers {
         self.last_expiry = now;
     }
 
-    /// The observers whose session has not expired, by key.
+    /// The observers whose session has not expired, sorted by replica key.
     pub(super) fn active(&self, now: Monotonic) -> impl Iterator<Item = &ReplicaState> {
         self.iter().filter(move |state| is_active(state, self.leader, now))
     }

@@ -252,7 +252,7 @@ impl ControlLog {
     /// # Errors
     /// [`NotReadError`] if the log has not been read up to that offset.
     pub fn voters_at(&self, offset: i64) -> Result<Option<&VoterSet>, NotReadError> {
-        self.check_read(offset)?;
+        self.check_offset_was_read(offset)?;
         Ok(self.voters.value_at_or_before(offset))
     }
 
@@ -261,7 +261,7 @@ impl ControlLog {
     /// # Errors
     /// [`NotReadError`] if the log has not been read up to that offset.
     pub fn kraft_version_at(&self, offset: i64) -> Result<KRaftVersion, NotReadError> {
-        self.check_read(offset)?;
+        self.check_offset_was_read(offset)?;
         Ok(self.versions.value_at_or_before(offset).copied().unwrap_or_default())
     }
 
@@ -317,7 +317,7 @@ impl ControlLog {
         }
     }
 
-    const fn check_read(&self, offset: i64) -> Result<(), NotReadError> {
+    const fn check_offset_was_read(&self, offset: i64) -> Result<(), NotReadError> {
         if offset < self.next_offset {
             return Ok(());
         }

@@ -23,8 +23,8 @@ pub struct LeaderChangeMessage {
 }
 
 impl LeaderChangeMessage {
-    /// Appends the message to `out` in version 0, which is what logs hold, or 1, which has
-    /// directory ids.
+    /// Appends the message to `out` in version 0, which is the version written to logs, or in
+    /// version 1, which has directory ids.
     ///
     /// # Errors
     /// [`EncodeError::Version`]; [`EncodeError::DirectoryId`] in version 0. Nothing is appended
@@ -97,7 +97,7 @@ impl LeaderChangeMessage {
 pub struct KRaftVersionRecord {
     /// Written as 0 by Kafka, and ignored.
     pub version: i16,
-    /// The level, which may be unknown.
+    /// The feature level, which is not validated and may be unsupported.
     pub kraft_version: i16,
 }
 

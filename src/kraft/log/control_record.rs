@@ -16,9 +16,9 @@ use thiserror::Error;
 #[non_exhaustive]
 #[repr(i16)]
 pub enum ControlRecordType {
-    /// Aborts a transaction; not in the quorum's log.
+    /// A transaction abort marker; not valid in the metadata log.
     Abort = 0,
-    /// Commits a transaction; not in the quorum's log.
+    /// A transaction commit marker; not valid in the metadata log.
     Commit = 1,
     /// A new epoch's leader.
     LeaderChange = 2,
@@ -154,7 +154,7 @@ pub enum ControlMessage<'a> {
     SnapshotHeader(SnapshotHeaderRecord),
     /// A snapshot ends.
     SnapshotFooter(SnapshotFooterRecord),
-    /// The level of `kraft.version`, which may be unknown.
+    /// A `KRaftVersionRecord`, whose feature level may be unsupported.
     KRaftVersion(KRaftVersionRecord),
     /// The voters.
     Voters(VotersRecord<'a>),
@@ -246,7 +246,7 @@ pub enum InvalidControlRecord {
 pub struct SnapshotHeader {
     /// The timestamp of the last log record that the snapshot contains.
     pub last_contained_log_timestamp: Timestamp,
-    /// The level of `kraft.version` at that record; at level 0 it is not written.
+    /// The `kraft.version` at that record; `kraft.version` 0 is not written.
     pub kraft_version: KRaftVersion,
     /// The voter set at that record, if the log had one.
     pub voters: Option<VoterSet>,

@@ -1,4 +1,4 @@
-//! The index of a replica's log: its bounds, its epochs, its snapshots.
+//! The in-memory metadata of a replica's log: its start and end offsets, epochs and snapshot ids.
 
 use crate::leader_epoch::{EpochEntry, LeaderEpochs, OffsetAndEpoch};
 use alloc::vec::Vec;
@@ -28,8 +28,8 @@ pub struct BelowHighWatermark {
     pub high_watermark: i64,
 }
 
-/// The bounds of a log, the offsets at which its epochs start, and its snapshots. The host reports
-/// every change. O(epochs + snapshots).
+/// The start and end offsets of a log, its leader epoch cache, and its snapshot ids. The host
+/// reports every change. O(epochs + snapshots).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogIndex {
     start_offset: i64,

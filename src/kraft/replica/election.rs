@@ -27,7 +27,7 @@ impl Replica {
         random: &mut dyn Random,
         now: Monotonic,
     ) {
-        self.run(now, random, |replica, context| {
+        self.run_handler(now, random, |replica, context| {
             if let Some(error) = replica.check_header(header) {
                 replica.reply(id, Reply::Vote(Answer::failed(error)));
                 return Ok(());
@@ -103,12 +103,12 @@ impl Replica {
         }
         let state = self.quorum.state();
         tracing::debug!(state = ?state.kind(), epoch = state.epoch(), leader = ?state.leader_id(), "transition");
-        self.report_transition(&entered.left);
+        self.record_transition(&entered.left);
         if let EpochState::Leader(leader) = &entered.left {
             self.end_leadership(leader, context.now);
         }
         if self.role() != ReplicaRole::Follower {
-            self.drop_download();
+            self.discard_snapshot_download();
         }
         self.next_poll = Some(context.now);
     }
@@ -140,8 +140,8 @@ impl Replica {
         self.count_votes(context)
     }
 
-    /// Transitions to candidate, which requests binding votes. The pre-vote round is cut short by
-    /// this transition if a peer does not support pre-votes.
+    /// Transitions to candidate, which requests standard votes. If a peer does not support
+    /// pre-votes, this transition happens before the pre-vote round is complete.
     pub(super) fn become_candidate(&mut self, context: &mut Context<'_>) -> Result<(), Fatal> {
         let latest_voters = LogVoters::from(&self.control_log);
         let entered =

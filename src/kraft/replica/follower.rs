@@ -29,7 +29,7 @@ impl Replica {
         random: &mut dyn Random,
         now: Monotonic,
     ) {
-        self.run(now, random, |replica, context| {
+        self.run_handler(now, random, |replica, context| {
             if let Some(error) = replica.check_header(header) {
                 replica.reply(id, Reply::BeginQuorumEpoch(Answer::failed(error)));
                 return Ok(());
@@ -56,7 +56,7 @@ impl Replica {
         random: &mut dyn Random,
         now: Monotonic,
     ) {
-        self.run(now, random, |replica, context| {
+        self.run_handler(now, random, |replica, context| {
             if let Some(error) = replica.check_header(header) {
                 replica.reply(id, Reply::EndQuorumEpoch(Answer::failed(error)));
                 return Ok(());
@@ -187,7 +187,7 @@ impl Replica {
         let now = context.now;
         let entered =
             self.quorum.become_follower(epoch, leader_id, endpoints, latest_voters, now)?;
-        self.drop_download();
+        self.discard_snapshot_download();
         self.on_transition(entered, context);
         self.notify_leader_change();
         self.connections.reset_all();
@@ -251,11 +251,11 @@ impl Replica {
     /// Polls a follower that is an observer. Returns the milliseconds until the next poll.
     pub(super) fn poll_observer(&mut self, context: &mut Context<'_>) -> i64 {
         let EpochState::Follower(follower) = self.quorum.state() else { return i64::MAX };
-        let may_join = self.config.can_become_voter
+        let may_auto_join = self.config.can_become_voter
             && self.config.auto_join
             && self.control_log.kraft_version().is_reconfiguration_supported()
             && follower.update_voter_due(context.now);
-        let Some(local) = self.config.quorum.local_node().filter(|_| may_join) else {
+        let Some(local) = self.config.quorum.local_node().filter(|_| may_auto_join) else {
             return self.fetch_from_best_node(context);
         };
         // This node id may still be a voter with another directory id. That voter has to be removed
@@ -274,7 +274,8 @@ impl Replica {
     /// Sends a voter change request to the leader. Sending it restarts the update-voter timer,
     /// which delays the next request.
     fn send_voter_change(&mut self, request: Request, context: &mut Context<'_>) -> i64 {
-        // If the leader has no known address for this listener, ask a bootstrap server for it.
+        // If the leader has no known address for this listener, discover it from a bootstrap
+        // server.
         let Some(leader) = self.leader_node() else { return self.fetch_from_bootstrap(context) };
         let sent = self.send(leader, request, context);
         if sent.correlation.is_none() {
@@ -290,7 +291,7 @@ impl Replica {
     /// Fetches from the leader, or from a bootstrap server while the leader does not respond.
     /// Returns the milliseconds until the next fetch may be sent.
     fn fetch_from_best_node(&mut self, context: &mut Context<'_>) -> i64 {
-        if !self.may_report_log_end() {
+        if !self.may_send_fetch() {
             return i64::MAX;
         }
         let Some(leader) = self.leader_node() else { return self.fetch_from_bootstrap(context) };
@@ -306,7 +307,7 @@ impl Replica {
         }
         let request = match &self.snapshot_download {
             Some(download) => Request::FetchSnapshot(FetchSnapshotRequest {
-                replica: self.fetcher_key(),
+                replica: self.local_replica_key(),
                 leader_epoch: self.quorum.epoch(),
                 snapshot: download.snapshot,
                 position: download.position,
@@ -320,10 +321,10 @@ impl Replica {
     /// Fetches from a bootstrap server, if no request is in flight. Returns the milliseconds until
     /// the next fetch may be sent.
     pub(super) fn fetch_from_bootstrap(&mut self, context: &mut Context<'_>) -> i64 {
-        if !self.may_report_log_end() {
+        if !self.may_send_fetch() {
             return i64::MAX;
         }
-        match self.connections.ready_bootstrap(context.now, context.random) {
+        match self.connections.find_ready_bootstrap_server(context.now, context.random) {
             Some(node) => {
                 let request = self.fetch_request();
                 self.send(node, request, context).wait_ms
@@ -335,7 +336,7 @@ impl Replica {
     fn fetch_request(&self) -> Request {
         let high_watermark = self.quorum.state().high_watermark();
         Request::Fetch(FetchRecordsRequest {
-            replica: self.fetcher_key(),
+            replica: self.local_replica_key(),
             leader_epoch: self.quorum.epoch(),
             log_end: self.log.end(),
             max_wait_ms: i32::try_from(self.config.fetch_max_wait_ms).unwrap_or(i32::MAX),
@@ -346,7 +347,7 @@ impl Replica {
     }
 
     /// The replica key for this replica's `Fetch` and `FetchSnapshot` requests.
-    fn fetcher_key(&self) -> ReplicaKey {
+    fn local_replica_key(&self) -> ReplicaKey {
         let quorum = &self.config.quorum;
         ReplicaKey::new(quorum.local_id.unwrap_or(-1), quorum.local_directory_id)
     }
@@ -354,7 +355,7 @@ impl Replica {
     /// Whether a fetch, which reports the log end offset to the leader, may be sent. No truncation
     /// or snapshot installation may be in progress, and a replica that may vote must have flushed
     /// its log.
-    fn may_report_log_end(&self) -> bool {
+    fn may_send_fetch(&self) -> bool {
         self.pending_log_change.is_none()
             && (!self.must_flush_fetched_records() || self.flushed_offset >= self.log.end_offset())
     }
@@ -393,7 +394,7 @@ impl Replica {
             if !is_valid || is_new && !self.log.is_behind(snapshot) {
                 return Ok(Connection::BackOff);
             }
-            self.open_download(snapshot);
+            self.start_snapshot_download(snapshot);
         } else {
             made_progress = self.append_fetched(fetched.records);
             if let Some(high_watermark) = fetched.high_watermark.filter(|offset| *offset >= 0) {
@@ -403,7 +404,7 @@ impl Replica {
             // offset. The snapshot must not replace the log in that case.
             if self.snapshot_download.is_some_and(|download| !self.log.is_behind(download.snapshot))
             {
-                self.drop_download();
+                self.discard_snapshot_download();
             }
         }
         if let Some(follower) = self.follower_mut() {
@@ -420,12 +421,13 @@ impl Replica {
         let (is_empty, old_end_offset) = (batches.is_empty(), self.log.end_offset());
         for batch in batches {
             let end_offset = self.log.end_offset();
-            let continues_log = batch.base_offset == end_offset
+            let is_contiguous = batch.base_offset == end_offset
                 && batch.last_offset >= batch.base_offset
                 && batch.last_offset < i64::MAX
                 && batch.epoch >= self.log.last_fetched_epoch();
-            // A batch that does not continue the log is ignored, along with the remaining batches.
-            if !continues_log || batch.epoch > epoch || !self.index_batch(&batch) {
+            // A batch that is not contiguous with the log is ignored, along with the remaining
+            // batches.
+            if !is_contiguous || batch.epoch > epoch || !self.record_appended_batch(&batch) {
                 tracing::debug!(
                     base_offset = batch.base_offset,
                     epoch = batch.epoch,

@@ -83,7 +83,7 @@ impl DelayedFetches {
         self.deadlines.first().map(|(deadline, _)| deadline.millis_since(now))
     }
 
-    /// Removes an expired fetch.
+    /// Removes and returns the next expired fetch, if any.
     fn pop_expired(&mut self, now: Monotonic) -> Option<DelayedFetch> {
         self.deadlines.first().filter(|(deadline, _)| *deadline <= now)?;
         let (_, sequence) = self.deadlines.pop_first()?;
@@ -92,10 +92,11 @@ impl DelayedFetches {
 }
 
 impl Replica {
-    /// The first version of `Fetch` whose response has the leader's address.
-    const FETCH_NODES_VERSION: i16 = 17;
+    /// The first version of `Fetch` whose response has the leader's address (`NodeEndpoints`).
+    const NODE_ENDPOINTS_MIN_VERSION: i16 = 17;
 
-    /// Handles a `Fetch` of the metadata partition, at once or when there are records.
+    /// Handles a `Fetch` of the metadata partition. Responds at once, or delays the fetch until
+    /// there are records.
     ///
     /// `batch_base` is the base offset of the batch that contains the fetch offset. Pass the fetch
     /// offset itself if it is the log end offset or is not in the log.
@@ -111,7 +112,7 @@ impl Replica {
         random: &mut dyn Random,
         now: Monotonic,
     ) {
-        self.run(now, random, |replica, context| {
+        self.run_handler(now, random, |replica, context| {
             if let Some(error) = replica.check_header(header) {
                 replica.reply(id, Reply::Fetch(Answer::failed(error)));
                 return Ok(());
@@ -147,8 +148,12 @@ impl Replica {
                 }
                 return Ok(());
             }
-            let response =
-                replica.versioned_response(header, Self::FETCH_NODES_VERSION, error, body);
+            let response = replica.response_with_endpoints(
+                header,
+                Self::NODE_ENDPOINTS_MIN_VERSION,
+                error,
+                body,
+            );
             replica.reply(id, Reply::Fetch(response));
             if error == ErrorCode::UnknownLeaderEpoch {
                 return replica.maybe_start_election_in_fetcher_epoch(request, context);
@@ -157,12 +162,12 @@ impl Replica {
         });
     }
 
-    /// Returns the current response to a fetch. Records the fetcher's position, unless `batch_base`
-    /// is `None`.
+    /// Builds the response to a fetch from the current state. Records the fetch offset, unless
+    /// `batch_base_offset` is `None`.
     fn serve_fetch(
         &mut self,
         request: &FetchRecordsRequest,
-        batch_base: Option<i64>,
+        batch_base_offset: Option<i64>,
         context: &mut Context<'_>,
     ) -> (ErrorCode, FetchResponseBody) {
         let mut body = self.empty_fetch_body();
@@ -178,7 +183,7 @@ impl Replica {
             LogPosition::Diverging(end) => body.diverging = Some(end),
             LogPosition::Snapshot(id) => body.snapshot = Some(id),
             LogPosition::Valid => {
-                let recorded = batch_base.map_or(Ok(()), |base| {
+                let recorded = batch_base_offset.map_or(Ok(()), |base| {
                     let base = base.min(offset).max(self.log.start_offset());
                     self.record_fetch(request.replica, base, context)
                 });
@@ -276,12 +281,16 @@ impl Replica {
         }
     }
 
-    /// Responds to a delayed fetch. The fetcher's position is not recorded again, because
-    /// completing the fetch does not show that the fetcher is still alive.
+    /// Responds to a delayed fetch. The fetch offset is not recorded again, because completing the
+    /// fetch does not show that the fetcher is still alive.
     fn complete_fetch(&mut self, delayed: &DelayedFetch, context: &mut Context<'_>) {
         let (error, body) = self.serve_fetch(&delayed.request, None, context);
-        let response =
-            self.versioned_response(&delayed.header, Self::FETCH_NODES_VERSION, error, body);
+        let response = self.response_with_endpoints(
+            &delayed.header,
+            Self::NODE_ENDPOINTS_MIN_VERSION,
+            error,
+            body,
+        );
         self.reply(delayed.id, Reply::Fetch(response));
     }
 
@@ -289,8 +298,12 @@ impl Replica {
     pub(super) fn fail_delayed_fetches(&mut self, error: ErrorCode) {
         for delayed in core::mem::take(&mut self.delayed_fetches).fetches.into_values() {
             let body = self.empty_fetch_body();
-            let response =
-                self.versioned_response(&delayed.header, Self::FETCH_NODES_VERSION, error, body);
+            let response = self.response_with_endpoints(
+                &delayed.header,
+                Self::NODE_ENDPOINTS_MIN_VERSION,
+                error,
+                body,
+            );
             self.reply(delayed.id, Reply::Fetch(response));
         }
     }

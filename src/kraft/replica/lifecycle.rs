@@ -25,8 +25,8 @@ use thiserror::Error;
 pub struct Storage {
     /// The election state that was persisted last; `None` if there is none.
     pub election: Option<ElectionState>,
-    /// The bounds of the log, which must be fully flushed, and the existing snapshots. The
-    /// snapshots include the bootstrap checkpoint, if formatting wrote one.
+    /// The log's start and end offsets, epochs and snapshot ids. The log must be fully flushed. The
+    /// snapshots include the bootstrap checkpoint, if `kafka-storage format` wrote one.
     pub log: LogIndex,
     /// The control records of the latest snapshot and of the log, up to the end of the log, with
     /// the static voters of the configuration.
@@ -40,7 +40,7 @@ pub enum StartReplicaError {
     /// The initial quorum state is invalid.
     #[error(transparent)]
     Quorum(#[from] StartError),
-    /// There are neither bootstrap servers nor static voters to ask for the leader.
+    /// There are neither bootstrap servers nor static voters from which to discover the leader.
     #[error("no bootstrap servers and no static voters are configured")]
     NobodyToAsk,
     /// The control records were not read up to the log's end: see [`ControlLog::next_read`].
@@ -86,7 +86,7 @@ impl Replica {
     ///
     /// # Errors
     ///
-    /// The replica cannot start with this configuration on this disk.
+    /// The replica cannot start with this configuration and this persisted state.
     pub fn start(
         config: ReplicaConfig,
         storage: Storage,
@@ -145,12 +145,12 @@ impl Replica {
             fatal: None,
             counters: Counters::default(),
         };
-        replica.run(now, random, |replica, context: &mut Context<'_>| {
-            let is_idle = matches!(
+        replica.run_handler(now, random, |replica, context: &mut Context<'_>| {
+            let may_start_election = matches!(
                 replica.role(),
                 ReplicaRole::Unattached | ReplicaRole::Follower | ReplicaRole::Resigned
             );
-            if replica.quorum.is_only_voter(replica.latest_voters()) && is_idle {
+            if replica.quorum.is_only_voter(replica.latest_voters()) && may_start_election {
                 return replica.become_prospective(context);
             }
             replica.count_votes(context)
@@ -190,7 +190,7 @@ impl Replica {
         if self.is_idle(now) {
             return;
         }
-        self.run(now, random, |replica, context| {
+        self.run_handler(now, random, |replica, context| {
             if replica.complete_shutdown(context) {
                 replica.next_poll = None;
                 return Ok(());
@@ -215,11 +215,11 @@ impl Replica {
     /// Whether nothing is due. As in Kafka, a follower's update-voter timer sets no deadline, but
     /// is checked whenever the host calls `handle_timeout`.
     fn is_idle(&self, now: Monotonic) -> bool {
-        let is_due = match self.quorum.state() {
+        let is_update_voter_due = match self.quorum.state() {
             EpochState::Follower(follower) => follower.update_voter_due(now),
             _ => false,
         };
-        !is_due && self.next_poll.is_none_or(|next_poll| next_poll > now)
+        !is_update_voter_due && self.next_poll.is_none_or(|next_poll| next_poll > now)
     }
 
     /// Polls the current role. Returns the milliseconds until the next poll.
@@ -287,10 +287,10 @@ impl Replica {
     fn complete_shutdown(&mut self, context: &Context<'_>) -> bool {
         let Some(Shutdown { deadline, is_completed }) = self.shutdown else { return false };
         let is_before_deadline = deadline.millis_since(context.now) > 0;
-        let needs_no_handover = self.is_observer()
+        let needs_no_leader_transfer = self.is_observer()
             || self.quorum.is_only_voter(self.latest_voters())
             || self.quorum.has_remote_leader();
-        let is_finished = is_completed || !is_before_deadline || needs_no_handover;
+        let is_finished = is_completed || !is_before_deadline || needs_no_leader_transfer;
         if is_finished && !is_completed {
             self.shutdown = Some(Shutdown { deadline, is_completed: true });
             // A leader that is the only voter shuts down without resigning, so it may still have

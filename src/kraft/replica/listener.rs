@@ -41,7 +41,7 @@ impl Replica {
     /// Reports that the state machine has applied the last `Deliver` or `LoadSnapshot` effect.
     /// `next_offset` is the first offset that it has not applied.
     pub fn applied(&mut self, next_offset: i64, random: &mut dyn Random, now: Monotonic) {
-        self.run(now, random, |replica, _| {
+        self.run_handler(now, random, |replica, _| {
             let listener = &mut replica.listener_context;
             listener.next_offset = listener.next_offset.max(Some(next_offset));
             listener.pending_delivery = None;

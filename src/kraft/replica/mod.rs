@@ -61,7 +61,7 @@ pub enum Fatal {
     /// A peer has responded with `CLUSTER_AUTHORIZATION_FAILED`.
     #[error("the replica is not authorised")]
     Unauthorised,
-    /// A batch does not continue the log.
+    /// A batch is not contiguous with the log.
     #[error("a batch at {base_offset} does not continue a log that ends at {end_offset}")]
     Gap {
         /// The batch's first offset.

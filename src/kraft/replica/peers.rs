@@ -71,8 +71,8 @@ impl Connections {
         limit.saturating_sub(now.millis_since(since)).max(0)
     }
 
-    /// Sends a request to a node, unless one is in flight or the connection backs off. A request
-    /// that has timed out is dropped, and its late response is ignored.
+    /// Sends a request to a node, unless a request is in flight to it or the connection is backing
+    /// off. A request that has timed out is dropped, and its late response is ignored.
     pub(super) fn send(
         &mut self,
         to: Node,
@@ -120,7 +120,7 @@ impl Connections {
 
     /// Returns the first idle bootstrap server, searching from a random index; `None` while a
     /// request is in flight to any node. Consumes one random number if no request is in flight.
-    pub(super) fn ready_bootstrap(
+    pub(super) fn find_ready_bootstrap_server(
         &mut self,
         now: Monotonic,
         random: &mut dyn Random,
@@ -154,7 +154,7 @@ impl Connections {
     }
 
     /// Whether the request with this correlation id is still in flight.
-    fn is_expected(&self, correlation: Correlation) -> bool {
+    fn is_response_expected(&self, correlation: Correlation) -> bool {
         matches!(self.states.get(&correlation.node), Some(ConnectionState::InFlight { id, .. }) if *id == correlation.id)
     }
 
@@ -165,7 +165,7 @@ impl Connections {
         connection: Connection,
         now: Monotonic,
     ) {
-        if !self.is_expected(correlation) {
+        if !self.is_response_expected(correlation) {
             return;
         }
         match connection {
@@ -212,8 +212,8 @@ impl Replica {
         random: &mut dyn Random,
         now: Monotonic,
     ) {
-        self.run(now, random, |replica, context| {
-            if !replica.connections.is_expected(correlation) {
+        self.run_handler(now, random, |replica, context| {
+            if !replica.connections.is_response_expected(correlation) {
                 return Ok(());
             }
             replica.next_poll = Some(now);
@@ -250,19 +250,19 @@ impl Replica {
             }
             Response::Failed(error) => handle_top_level_error(error)?,
             Response::Vote(response) => {
-                let granted = self.check_body(response, context)?;
+                let granted = self.handle_and_extract_body(response, context)?;
                 self.handle_vote_response(responder_id, granted, context)?;
             }
             Response::BeginQuorumEpoch(response) | Response::EndQuorumEpoch(response) => {
-                self.check_body(response, context)?;
+                self.handle_and_extract_body(response, context)?;
                 self.on_quorum_epoch_response(responder_id);
             }
             Response::Fetch(response) => {
-                let fetched = self.check_body(response, context)?;
+                let fetched = self.handle_and_extract_body(response, context)?;
                 return Ok(self.handle_fetch_response(fetched, context)?);
             }
             Response::FetchSnapshot(response) => {
-                let response = self.check_partition(response, context)?;
+                let response = self.handle_and_extract_partition(response, context)?;
                 return Ok(self.handle_snapshot_response(response, context.now));
             }
             Response::UpdateVoter { error, leader_id, epoch, leader_endpoints } => {
@@ -291,18 +291,19 @@ impl Replica {
     }
 
     /// Applies a response's epoch and leader. Returns its API-specific fields if it has no error.
-    fn check_body<T>(
+    fn handle_and_extract_body<T>(
         &mut self,
         response: Answer<T>,
         context: &mut Context<'_>,
     ) -> Result<T, EarlyExit> {
-        let PartitionAnswer { error, body, .. } = self.check_partition(response, context)?;
+        let PartitionAnswer { error, body, .. } =
+            self.handle_and_extract_partition(response, context)?;
         if error.is_none() { Ok(body) } else { Err(EarlyExit::Handled(Connection::BackOff)) }
     }
 
     /// Applies a response's epoch and leader, and returns the data of the metadata partition. The
     /// caller still has to check the partition's error code.
-    fn check_partition<T>(
+    fn handle_and_extract_partition<T>(
         &mut self,
         response: Answer<T>,
         context: &mut Context<'_>,
@@ -391,7 +392,8 @@ impl Replica {
         }
     }
 
-    /// Sends a request to a node, unless one is in flight or the connection backs off.
+    /// Sends a request to a node, unless a request is in flight to it or the connection is backing
+    /// off.
     pub(super) fn send(
         &mut self,
         to: Node,
@@ -462,21 +464,21 @@ impl Replica {
         error: ErrorCode,
         body: T,
     ) -> Answer<T> {
-        self.versioned_response(header, 1, error, body)
+        self.response_with_endpoints(header, 1, error, body)
     }
 
-    /// As [`response`](Self::response), for an API whose response has the leader's address from
-    /// version `nodes_version` on.
-    pub(super) fn versioned_response<T>(
+    /// As [`response`](Self::response), for an API whose response has the leader's address
+    /// (`NodeEndpoints`) from version `endpoints_min_version` on.
+    pub(super) fn response_with_endpoints<T>(
         &self,
         header: &RequestHeader<'_>,
-        nodes_version: i16,
+        endpoints_min_version: i16,
         error: ErrorCode,
         body: T,
     ) -> Answer<T> {
         let state = self.quorum.state();
         let leader_id = state.leader_id();
-        let leader = leader_id.filter(|_| header.version >= nodes_version).and_then(|id| {
+        let leader = leader_id.filter(|_| header.version >= endpoints_min_version).and_then(|id| {
             let endpoint = state.leader_endpoints()?.get(&header.listener)?;
             Some(Node::at(id, endpoint))
         });
@@ -500,10 +502,10 @@ impl Replica {
     /// supersedes the earlier states. Responses that were queued in between are sent after that
     /// write.
     pub(super) fn persist(&mut self, persist: Persist) {
-        let is_outgoing = |effect: &ReplicaEffect| {
+        let is_notification_or_response = |effect: &ReplicaEffect| {
             matches!(effect, ReplicaEffect::Reply { .. } | ReplicaEffect::LeaderChanged { .. })
         };
-        match self.effects.iter_mut().rev().find(|effect| !is_outgoing(effect)) {
+        match self.effects.iter_mut().rev().find(|effect| !is_notification_or_response(effect)) {
             Some(ReplicaEffect::Persist(last)) => *last = persist,
             _ => self.push_effect(ReplicaEffect::Persist(persist)),
         }
@@ -511,7 +513,7 @@ impl Replica {
 
     /// Runs a handler, unless the replica has stopped. If the handler fails, the replica stops;
     /// effects that the handler has already queued stay in the queue.
-    pub(super) fn run(
+    pub(super) fn run_handler(
         &mut self,
         now: Monotonic,
         random: &mut dyn Random,

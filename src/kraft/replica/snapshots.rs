@@ -35,7 +35,7 @@ impl Replica {
         random: &mut dyn Random,
         now: Monotonic,
     ) {
-        self.run(now, random, |replica, _| {
+        self.run_handler(now, random, |replica, _| {
             if let Some(error) = replica.check_header(header) {
                 replica.reply(id, Reply::FetchSnapshot(Answer::failed(error)));
                 return Ok(());
@@ -84,15 +84,15 @@ impl Replica {
     }
 
     /// Starts the download of a snapshot, unless that snapshot exists locally.
-    pub(super) fn open_download(&mut self, snapshot: OffsetAndEpoch) {
-        self.drop_download();
+    pub(super) fn start_snapshot_download(&mut self, snapshot: OffsetAndEpoch) {
+        self.discard_snapshot_download();
         if !self.log.snapshots().contains(&snapshot) {
             self.snapshot_download = Some(SnapshotDownload { snapshot, position: 0 });
             self.push_effect(ReplicaEffect::OpenSnapshot(snapshot));
         }
     }
 
-    pub(super) fn drop_download(&mut self) {
+    pub(super) fn discard_snapshot_download(&mut self) {
         if self.snapshot_download.take().is_some() {
             self.push_effect(ReplicaEffect::DropSnapshot);
         }
@@ -112,7 +112,7 @@ impl Replica {
             || snapshot.offset < 0
             || snapshot.epoch < 0
         {
-            self.drop_download();
+            self.discard_snapshot_download();
         } else if !response.error.is_none() || !self.append_chunk(snapshot, size, position, bytes) {
             return Connection::BackOff;
         }
@@ -158,7 +158,7 @@ impl Replica {
         random: &mut dyn Random,
         now: Monotonic,
     ) {
-        self.run(now, random, |replica, context| {
+        self.run_handler(now, random, |replica, context| {
             replica.log.add_snapshot(snapshot);
             if !replica.log.truncate_to_latest_snapshot() {
                 replica.finish_log_change(context);
@@ -171,7 +171,7 @@ impl Replica {
                 return Err(Fatal::SnapshotMissing { offset: end_offset });
             }
             tracing::info!(end_offset, epoch = snapshot.epoch, "log replaced by a snapshot");
-            replica.report_voters(&previous_voters);
+            replica.log_if_voters_changed(&previous_voters);
             replica.finish_log_change(context);
             replica.commit_as_follower(end_offset)
         });

@@ -66,7 +66,7 @@ impl Replica {
     }
 
     /// Counts and logs the transition from the state `previous` to the current one.
-    pub(super) fn report_transition(&mut self, previous: &EpochState) {
+    pub(super) fn record_transition(&mut self, previous: &EpochState) {
         let (epoch, leader_id) = (self.epoch(), self.leader_id());
         match self.role() {
             ReplicaRole::Candidate => {
@@ -85,13 +85,13 @@ impl Replica {
     }
 
     /// Counts and logs a truncation of the log, which ended at offset `from`.
-    pub(super) fn report_truncation(&mut self, from: i64) {
+    pub(super) fn record_truncation(&mut self, from: i64) {
         self.counters.truncations = self.counters.truncations.saturating_add(1);
         info!(from, to = self.log.end_offset(), "log truncated");
     }
 
     /// Logs the latest voters, if an append, a truncation or a snapshot has changed them.
-    pub(super) fn report_voters(&self, previous_voters: &VoterSet) {
+    pub(super) fn log_if_voters_changed(&self, previous_voters: &VoterSet) {
         let voters = self.control_log.voters();
         if voters != previous_voters {
             info!(offset = self.control_log.voters_offset(), %voters, "voters changed");

@@ -26,7 +26,7 @@ use alloc::vec::Vec;
 pub(super) struct LeaderOnlyState {
     pub(super) accumulator: Accumulator,
     change_handler: ChangeHandler,
-    /// The `ApiVersions` request to the voter of the change in progress.
+    /// The correlation id of the `ApiVersions` request to the voter that is being added or updated.
     probe: Option<Correlation>,
 }
 
@@ -45,7 +45,7 @@ struct ReplicaSink<'a> {
     accumulator: &'a mut Accumulator,
     probe: &'a mut Option<Correlation>,
     now: Monotonic,
-    /// Whether records could not be queued, which ends this leadership.
+    /// Whether records could not be queued, in which case the leader resigns.
     has_failed: bool,
 }
 
@@ -66,7 +66,7 @@ impl EffectSink for ReplicaSink<'_> {
             // may not even be reachable at the probed address.
             self.connections.on_response(last, Connection::Free, self.now);
         }
-        // Each id that a request names gets a connection entry, so prune the idle entries.
+        // Each probed node id gets a connection entry, so prune the idle entries.
         self.connections.remove_idle(self.now);
         let node = Node::at(voter_id, &endpoint);
         let sent = self.connections.send(node, Request::ApiVersions, self.effects, self.now);
@@ -90,7 +90,7 @@ impl Replica {
         random: &mut dyn Random,
         now: Monotonic,
     ) {
-        self.run(now, random, |replica, _| {
+        self.run_handler(now, random, |replica, _| {
             match admit_add(request, &replica.receiver()) {
                 Ok(endpoint) => {
                     let endpoint = endpoint.clone();
@@ -113,7 +113,7 @@ impl Replica {
         random: &mut dyn Random,
         now: Monotonic,
     ) {
-        self.run(now, random, |replica, _| {
+        self.run_handler(now, random, |replica, _| {
             match admit_remove(request, &replica.receiver()) {
                 Ok(()) => replica.start_change(now, |change_handler, view, sink| {
                     change_handler.remove(id, &request.voter, view, sink);
@@ -133,7 +133,7 @@ impl Replica {
         random: &mut dyn Random,
         now: Monotonic,
     ) {
-        self.run(now, random, |replica, _| {
+        self.run_handler(now, random, |replica, _| {
             match admit_update(request, &replica.receiver()) {
                 Ok(supported_versions) => {
                     let listener = replica.config.listener.clone();
@@ -295,8 +295,8 @@ impl Replica {
         }
     }
 
-    /// The level of `kraft.version` that `ApiVersions` and `UpdateFeatures` report: the level in
-    /// the log, or the level to which this leader is about to upgrade.
+    /// The `kraft.version` that `ApiVersions` and `UpdateFeatures` report: the version in the log,
+    /// or the version to which this leader is about to upgrade.
     pub fn kraft_version(&self) -> KRaftVersion {
         let requested = match self.quorum.state() {
             EpochState::Leader(leader) => leader.requested_version(),

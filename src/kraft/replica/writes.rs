@@ -67,9 +67,9 @@ struct OpenBatch {
 
 /// The batches that a leader has yet to write in its epoch. Kafka: `BatchAccumulator`.
 ///
-/// The records of one append go into one batch. Prepared records are not written until they are
-/// scheduled, and they hold back all later records. Data appends are limited by the number of
-/// waiting batches and by the batch size; control batches are not.
+/// The records of one append go into one batch. Records from `prepare_append` are not written until
+/// `schedule_append` is called, and they block all later records. Data appends are limited by the
+/// number of completed batches and by the batch size; control batches are not.
 #[derive(Clone, Debug)]
 pub(super) struct Accumulator {
     epoch: i32,
@@ -210,7 +210,7 @@ impl Accumulator {
 
     /// Milliseconds until [`drain`](Self::drain) is due; [`i64::MAX`] if no batch is writable and
     /// the linger timer is not running.
-    fn drain_in_ms(&self, now: Monotonic) -> i64 {
+    fn time_until_drain_ms(&self, now: Monotonic) -> i64 {
         if self.completed_batches.front().is_some_and(|batch| self.is_writable(batch)) {
             return 0;
         }
@@ -271,15 +271,15 @@ impl Replica {
         let Some(LeaderOnlyState { accumulator, .. }) = &mut self.leader_state else {
             return Ok(i64::MAX);
         };
-        if accumulator.drain_in_ms(now) > 0 {
-            return Ok(accumulator.drain_in_ms(now));
+        if accumulator.time_until_drain_ms(now) > 0 {
+            return Ok(accumulator.time_until_drain_ms(now));
         }
         let batches = accumulator.drain();
-        let wait_ms = accumulator.drain_in_ms(now);
-        let has_grown = !batches.is_empty();
+        let wait_ms = accumulator.time_until_drain_ms(now);
+        let has_appended = !batches.is_empty();
         for batch in batches {
             let (base_offset, end_offset) = (batch.base_offset, self.log.end_offset());
-            if base_offset != end_offset || !self.index_batch(&batch) {
+            if base_offset != end_offset || !self.record_appended_batch(&batch) {
                 return Err(Fatal::Gap { base_offset, end_offset });
             }
             self.push_effect(ReplicaEffect::Append(batch));
@@ -293,7 +293,7 @@ impl Replica {
         if let Some(high_watermark) = new_high_watermark {
             self.commit_as_leader(high_watermark, context)?;
         }
-        if has_grown {
+        if has_appended {
             self.complete_delayed_fetches(context);
         }
         Ok(wait_ms)
@@ -301,7 +301,7 @@ impl Replica {
 
     /// Records an appended batch: its control records, and the new log end offset. Returns whether
     /// the batch is valid.
-    pub(super) fn index_batch(&mut self, batch: &LogBatch) -> bool {
+    pub(super) fn record_appended_batch(&mut self, batch: &LogBatch) -> bool {
         let recorded = match &batch.content {
             BatchContent::Control(records)
             | BatchContent::Encoded { control: Some(records), .. } => {
@@ -309,7 +309,7 @@ impl Replica {
                 let previous_voters = self.control_log.voters().clone();
                 let recorded = i64::try_from(records.len()) == Ok(count)
                     && self.control_log.on_control_batch(batch.base_offset, records).is_ok();
-                self.report_voters(&previous_voters);
+                self.log_if_voters_changed(&previous_voters);
                 recorded
             }
             BatchContent::Records(_) | BatchContent::Encoded { control: None, .. } => {
@@ -333,12 +333,13 @@ impl Replica {
 
     /// Reports that the log is durable up to `end_offset`, exclusive.
     pub fn flushed(&mut self, end_offset: i64, random: &mut dyn Random, now: Monotonic) {
-        self.run(now, random, |replica, context| {
+        self.run_handler(now, random, |replica, context| {
             replica.flushed_offset =
                 replica.flushed_offset.max(end_offset.min(replica.log.end_offset()));
             let flushed = replica.flushed_offset;
             if let Some(leader) = replica.leader_mut() {
-                // The high watermark does not move before the leader has written in its epoch.
+                // The high watermark does not advance before the leader has appended a record in
+                // its epoch.
                 if let Ok(Some(high_watermark)) = leader.flushed(flushed) {
                     replica.commit_as_leader(high_watermark, context)?;
                 }
@@ -359,7 +360,7 @@ impl Replica {
     /// Reports that the log was truncated and ends at `end_offset`, which is at most the requested
     /// offset.
     pub fn truncated(&mut self, end_offset: i64, random: &mut dyn Random, now: Monotonic) {
-        self.run(now, random, |replica, context| {
+        self.run_handler(now, random, |replica, context| {
             let (old_end_offset, previous_voters) =
                 (replica.log.end_offset(), replica.control_log.voters().clone());
             if let Err(below) = replica.log.truncate_to(end_offset) {
@@ -368,8 +369,8 @@ impl Replica {
             }
             // Truncation may revert the voter set, and so change whether this replica is a voter.
             replica.control_log.truncate_to(end_offset);
-            replica.report_truncation(old_end_offset);
-            replica.report_voters(&previous_voters);
+            replica.record_truncation(old_end_offset);
+            replica.log_if_voters_changed(&previous_voters);
             replica.flushed_offset = replica.flushed_offset.min(end_offset);
             // An observer need not have flushed, but a voter may not fetch until it has.
             replica.flush_fetched_records();

@@ -17,7 +17,8 @@ use crate::kraft::voters::{
 pub struct Receiver<'a> {
     /// The receiver's cluster id.
     pub cluster_id: &'a str,
-    /// The first of `controller.listener.names`: the listener by which replicas reach each other.
+    /// The default controller listener, which replicas use to connect to each other: the first of
+    /// `controller.listener.names`.
     pub default_listener: &'a ListenerName,
     /// The receiver's epoch.
     pub epoch: i32,
@@ -37,8 +38,8 @@ pub enum ReceiverRole {
     Other,
 }
 
-/// Checks whether an `AddRaftVoter` is for this replica and is valid. Returns the new voter's
-/// endpoint, for the `ApiVersions` request that checks its levels of `kraft.version`.
+/// Validates an `AddRaftVoter`, and that this replica may handle it. Returns the new voter's
+/// endpoint, for the `ApiVersions` request that checks its supported `kraft.version` range.
 ///
 /// # Errors
 /// In this order:
@@ -60,7 +61,7 @@ pub fn admit_add<'a>(
     endpoint.ok_or_else(|| ChangeError::NoDefaultListener { listener: listener.clone() })
 }
 
-/// Checks whether a `RemoveRaftVoter` is for this replica and is valid.
+/// Validates a `RemoveRaftVoter`, and that this replica may handle it.
 ///
 /// # Errors
 /// The same errors as [`admit_add`], except for `EndpointTooLong` and `NoDefaultListener`.
@@ -70,8 +71,8 @@ pub fn admit_remove(request: &RemoveVoter<'_>, receiver: &Receiver<'_>) -> Resul
     check_voter_key(request.voter)
 }
 
-/// Checks whether an `UpdateRaftVoter` is for this replica and is valid. Returns the levels that
-/// the voter claims to support.
+/// Validates an `UpdateRaftVoter`, and that this replica may handle it. Returns the supported
+/// `kraft.version` range in the request.
 ///
 /// # Errors
 /// In this order:
@@ -148,7 +149,7 @@ const fn check_voter_key(voter: ReplicaKey) -> Result<(), ChangeError> {
     Ok(())
 }
 
-/// The inputs of a decision on a voter change.
+/// The leader state against which a voter change is validated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct Situation<'a> {
@@ -175,7 +176,7 @@ pub enum PendingChange {
 impl Situation<'_> {
     /// Checks that no change is in progress and that the high watermark is known, and returns the
     /// high watermark.
-    fn check_idle(&self) -> Result<i64, ChangeError> {
+    fn check_ready_for_change(&self) -> Result<i64, ChangeError> {
         if self.pending == PendingChange::Yes {
             return Err(ChangeError::ChangePending);
         }
@@ -183,8 +184,8 @@ impl Situation<'_> {
     }
 
     /// Checks whether voters may be added or removed now.
-    fn check_changeable(&self) -> Result<(), ChangeError> {
-        let high_watermark = self.check_idle()?;
+    fn check_can_add_or_remove(&self) -> Result<(), ChangeError> {
+        let high_watermark = self.check_ready_for_change()?;
         let level = self.log.kraft_version;
         if !level.is_reconfiguration_supported() {
             return Err(ChangeError::UnsupportedVersion { level });
@@ -205,7 +206,7 @@ impl<'a> LogVoters<'a> {
     }
 }
 
-/// Checks whether a voter may be added, before it is probed with `ApiVersions`.
+/// Checks whether a voter may be added, before the leader sends `ApiVersions` to that voter.
 ///
 /// # Errors
 /// In this order:
@@ -215,15 +216,15 @@ impl<'a> LogVoters<'a> {
 /// - [`ChangeError::VotersNotInLog`], [`ChangeError::UncommittedVoters`].
 /// - [`ChangeError::Voters`]: a voter already has this id, with any directory id.
 pub fn check_add(situation: &Situation<'_>, voter: ReplicaKey) -> Result<(), ChangeError> {
-    situation.check_changeable()?;
+    situation.check_can_add_or_remove()?;
     if let Some(existing_voter) = situation.log.voters.get(voter.id) {
         return Err(VoterChangeError::Duplicate { key: voter, voter: existing_voter.key }.into());
     }
     Ok(())
 }
 
-/// Returns the voter set with the voter added, given its supported levels and whether it has caught
-/// up.
+/// Returns the voter set with the voter added, given its supported `kraft.version` range and
+/// whether it has caught up.
 ///
 /// # Errors
 /// In this order:
@@ -237,7 +238,7 @@ pub fn decide_add(
     supported: Option<SupportedVersions>,
     progress: Progress,
 ) -> Result<VoterSet, ChangeError> {
-    let supported_versions = check_level(log.kraft_version, voter.id, supported)?;
+    let supported_versions = check_supports_kraft_version(log.kraft_version, voter.id, supported)?;
     if progress == Progress::Behind {
         return Err(ChangeError::NotCaughtUp { voter });
     }
@@ -263,7 +264,7 @@ pub fn decide_remove(
     situation: &Situation<'_>,
     voter: &ReplicaKey,
 ) -> Result<VoterSet, ChangeError> {
-    situation.check_changeable()?;
+    situation.check_can_add_or_remove()?;
     Ok(situation.log.voters.remove_voter(voter)?)
 }
 
@@ -280,7 +281,7 @@ pub fn check_update<'a>(
     endpoints: &'a Endpoints,
     default_listener: &ListenerName,
 ) -> Result<&'a Endpoint, ChangeError> {
-    situation.check_idle()?;
+    situation.check_ready_for_change()?;
     let endpoint = endpoints.get(default_listener);
     endpoint.ok_or_else(|| ChangeError::NoDefaultListener { listener: default_listener.clone() })
 }
@@ -291,8 +292,7 @@ pub fn check_update<'a>(
 pub enum UpdatedVoters {
     /// Append the voter set to the log.
     Write(VoterSet),
-    /// Keep the voter set in the leader's memory: at level 0 of `kraft.version` the log has no
-    /// voters.
+    /// Keep the voter set in the leader's memory: at `kraft.version` 0 the log has no voters.
     Keep {
         /// The leader's current volatile voters.
         expected: VoterSet,
@@ -301,10 +301,10 @@ pub enum UpdatedVoters {
     },
 }
 
-/// Returns the voter set with an updated entry, given the voter's supported levels.
+/// Returns the voter set with an updated entry, given the voter's supported `kraft.version` range.
 ///
-/// `volatile_voters` are used at level 0 of `kraft.version`: the static voters with the updates of
-/// this epoch. Directory ids are not compared at that level.
+/// `volatile_voters` are used at `kraft.version` 0: the static voters with the updates of this
+/// epoch. Directory ids are not compared at that version.
 ///
 /// # Errors
 /// In this order:
@@ -326,7 +326,7 @@ pub fn decide_update(
         return Err(ChangeError::OtherVersions { id, claimed, supported });
     }
     let log = situation.log;
-    check_level(log.kraft_version, id, supported)?;
+    check_supports_kraft_version(log.kraft_version, id, supported)?;
     let high_watermark = situation.high_watermark.ok_or(ChangeError::HighWatermarkUnknown)?;
     if log.kraft_version.is_reconfiguration_supported() {
         let voters = log.committed_voters(high_watermark)?;
@@ -337,7 +337,7 @@ pub fn decide_update(
     Ok(UpdatedVoters::Keep { expected, voters })
 }
 
-fn check_level(
+fn check_supports_kraft_version(
     level: KRaftVersion,
     id: i32,
     supported: Option<SupportedVersions>,
@@ -360,9 +360,10 @@ pub enum UpgradeMode {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_enums, reason = "released as exhaustive")]
 pub enum UpgradeDecision {
-    /// No action: the level is in effect, or was requested already.
+    /// No action: the `kraft.version` is in effect, or was requested already.
     Nothing,
-    /// Write the level and, if they differ from the static voters, the voters.
+    /// Write a `KRaftVersionRecord`, and a `VotersRecord` if the voters differ from the static
+    /// voters.
     Write {
         /// The voters; `None`: they have not changed.
         voters: Option<VoterSet>,

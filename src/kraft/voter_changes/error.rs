@@ -51,7 +51,7 @@ pub enum ChangeError {
         /// The key.
         voter: ReplicaKey,
     },
-    /// The request's levels of `kraft.version` are not a valid range.
+    /// The request's supported `kraft.version` range is invalid.
     #[error("levels {min} to {max} of kraft.version are no range")]
     InvalidVersions {
         /// The lowest level.
@@ -65,7 +65,7 @@ pub enum ChangeError {
         /// The listener.
         listener: ListenerName,
     },
-    /// The request updates the leader's own entry.
+    /// The request updates the leader's own voter set entry.
     #[error("replica {id} is the leader, and writes its own entry when it is elected")]
     VoterIsLeader {
         /// The id.
@@ -234,7 +234,8 @@ pub enum UpgradeError {
         /// The requested level.
         requested: KRaftVersion,
     },
-    /// The leader has no volatile voters, because its epoch did not start at level 0.
+    /// The leader has no volatile (in-memory) voters, because its epoch did not start at
+    /// `kraft.version` 0.
     #[error("no voters were collected in this epoch")]
     NothingCollected,
     /// The ids of the volatile voters differ from the static voters: an internal error.

@@ -30,7 +30,7 @@ pub(in crate::kraft) trait EffectSink {
         leader: Option<CurrentLeader>,
     );
 
-    /// Sends `ApiVersions` to a voter. Returns whether that is possible now.
+    /// Probes a voter: sends it an `ApiVersions` request. Returns whether that is possible now.
     fn probe(&mut self, voter_id: i32, endpoint: Endpoint) -> bool;
 
     /// Queues one control batch for the log. Returns the offset of its last record, if it is known
@@ -38,7 +38,7 @@ pub(in crate::kraft) trait EffectSink {
     fn append(&mut self, records: Vec<ControlRecord>) -> Option<i64>;
 }
 
-/// The inputs of a decision on a request.
+/// The leader state and the time against which a request is validated.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::kraft) struct LeaderView<'a> {
     pub(in crate::kraft) leader: &'a Leader,
@@ -46,7 +46,7 @@ pub(in crate::kraft) struct LeaderView<'a> {
     pub(in crate::kraft) now: Monotonic,
 }
 
-/// The voter changes of one leader's epoch, one at a time. Requests have already passed
+/// The voter changes of one leader's epoch, one at a time. Requests have already been validated by
 /// `admit_add`, `admit_remove` or `admit_update`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::kraft) struct ChangeHandler {
@@ -72,7 +72,7 @@ struct ActiveChange {
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum ChangeStage {
-    /// The voter is probed with `ApiVersions` for its levels of `kraft.version`.
+    /// An `ApiVersions` request is in flight, to get the voter's supported `kraft.version` range.
     Probing(ProbedChange),
     /// The record is queued for the log, or is in it and not committed.
     Writing(Acknowledge),
@@ -164,7 +164,7 @@ impl ChangeHandler {
     ) {
         self.expire(view.leader, view.now, sink);
         if let Err(error) =
-            check_add(&self.situation(self.blocking_change(view.now), view), add.voter)
+            check_add(&self.validation_state(self.blocking_change(view.now), view), add.voter)
         {
             return self.reject(request, error, view.now, sink);
         }
@@ -183,7 +183,7 @@ impl ChangeHandler {
         sink: &mut impl EffectSink,
     ) {
         self.expire(view.leader, view.now, sink);
-        match decide_remove(&self.situation(self.blocking_change(view.now), view), voter) {
+        match decide_remove(&self.validation_state(self.blocking_change(view.now), view), voter) {
             Ok(voters) => {
                 self.preempt(view.leader, sink);
                 let acknowledge = Acknowledge::Committed;
@@ -210,7 +210,7 @@ impl ChangeHandler {
         let endpoint = if id == view.leader.id() {
             Err(ChangeError::VoterIsLeader { id })
         } else {
-            let situation = self.situation(self.pending(), view);
+            let situation = self.validation_state(self.pending(), view);
             check_update(&situation, &update.endpoints, default_listener).cloned()
         };
         match endpoint {
@@ -281,7 +281,7 @@ impl ChangeHandler {
     }
 
     /// Continues a change after a successful probe: writes the new voter set or, for an update at
-    /// level 0 of `kraft.version`, updates the volatile voters and completes the change.
+    /// `kraft.version` 0, updates the volatile voters and completes the change.
     fn resume_after_probe(
         &mut self,
         probed: ProbedChange,
@@ -301,7 +301,7 @@ impl ChangeHandler {
             ProbedChange::Update(voter) => voter,
         };
         let key = voter.key;
-        let situation = self.situation(self.pending(), LeaderView { leader, log, now });
+        let situation = self.validation_state(self.pending(), LeaderView { leader, log, now });
         match decide_update(&situation, leader.volatile_voters(), voter, supported)? {
             // Acknowledge on append: the voter does not fetch while it waits for the response, and
             // the commit may need its fetch.
@@ -439,8 +439,9 @@ impl ChangeHandler {
         self.finish_change(Err(ChangeError::ChangePending), leader, sink);
     }
 
-    /// Builds the inputs of a decision, as if this leader's last voters record were in the log.
-    fn situation<'a>(&self, pending: PendingChange, view: LeaderView<'a>) -> Situation<'a> {
+    /// Builds the state against which a change is validated, as if this leader's last
+    /// `VotersRecord` were in the log.
+    fn validation_state<'a>(&self, pending: PendingChange, view: LeaderView<'a>) -> Situation<'a> {
         let LeaderView { leader, log, .. } = view;
         let (pending, offset) = match self.last_voters_record {
             LastVotersRecord::NonePending => (pending, log.offset),

@@ -30,8 +30,8 @@ pub struct ChangeConfig {
 }
 
 impl ChangeConfig {
-    /// Creates a config with Kafka's defaults. `default_listener` is the listener by which replicas
-    /// reach each other: the first of `controller.listener.names`.
+    /// Creates a config with Kafka's defaults. `default_listener` is the listener that replicas use
+    /// to connect to each other: the first of `controller.listener.names`.
     pub fn new(cluster_id: impl Into<Box<str>>, default_listener: ListenerName) -> Self {
         Self {
             cluster_id: cluster_id.into(),
@@ -117,8 +117,8 @@ pub enum ProbeOutcome {
     /// The request could not be sent now: the connection backs off, or has another request in
     /// flight.
     NotSent,
-    /// The response has this error. `BROKER_NOT_AVAILABLE` stands for a connection that broke, and
-    /// `UNSUPPORTED_VERSION` for no version in common.
+    /// The response has this error. `BROKER_NOT_AVAILABLE` means that the node disconnected, and
+    /// `UNSUPPORTED_VERSION` that the nodes have no version in common.
     Failed(ErrorCode),
     /// The levels of `kraft.version` in the response; `None` if it has none, or no valid range.
     /// `ApiVersions` responses list features from version 3 on. Features whose minimum level is 0
@@ -406,7 +406,8 @@ impl VoterChanges {
 
     /// Handles the outcome of a probe. Returns the next state of the probe's connection.
     ///
-    /// An unexpected outcome is ignored: the change has ended, or is past its probe.
+    /// An unexpected outcome is ignored: the change has ended, or no longer waits for
+    /// `ApiVersions`.
     pub fn probed(
         &mut self,
         id: ProbeId,
@@ -426,7 +427,7 @@ impl VoterChanges {
     /// response is ignored.
     ///
     /// `Deviation:` Kafka accepts any node that advertises `kraft.version` as a voter. A broker
-    /// never votes, so the quorum waits for its vote in vain (KAFKA-19021, KAFKA-21771).
+    /// never votes, so elections wait for a vote that never arrives (KAFKA-19021, KAFKA-21771).
     pub fn probed_broker(&mut self, id: ProbeId, leader: &Leader, now: Monotonic) {
         if self.effect_queue.pending_probe != Some(id) {
             return self.handle_timeout(leader, now);

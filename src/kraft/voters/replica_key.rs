@@ -35,13 +35,13 @@ impl ReplicaKey {
         Self { id, directory_id: None }
     }
 
-    /// The replica with this id and these 128 bits of a directory id, as in messages and files.
-    /// Zero stands for no directory id.
+    /// The replica with this id and this directory id, given as the 128-bit UUID of messages and
+    /// files. Zero means no directory id.
     pub const fn from_wire(id: i32, directory_id: u128) -> Self {
         Self { id, directory_id: DirectoryId::from_u128(directory_id) }
     }
 
-    /// The bits of the directory id, as in messages and files: zero if there is none.
+    /// The directory id as the 128-bit UUID of messages and files: zero if there is none.
     pub const fn directory_bits(&self) -> u128 {
         match self.directory_id {
             Some(id) => id.as_u128(),

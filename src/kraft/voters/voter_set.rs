@@ -19,7 +19,7 @@ pub struct VoterNode {
     pub key: ReplicaKey,
     /// The endpoints of its controller listeners.
     pub endpoints: Endpoints,
-    /// The levels of `kraft.version` that it supports.
+    /// The range of `kraft.version` that the voter supports.
     pub supported_versions: SupportedVersions,
 }
 
@@ -78,7 +78,7 @@ impl VoterSet {
     }
 
     /// The static voters of a configuration, given as id, host and port. Each has no directory id,
-    /// has one listener, and supports only level 0.
+    /// has one listener, and supports only `kraft.version` 0.
     pub fn from_addresses<H: Into<Host>>(
         listener: &ListenerName,
         addresses: impl IntoIterator<Item = (i32, H, u16)>,
@@ -146,7 +146,7 @@ impl VoterSet {
         self.len() == 1 && self.is_voter(replica)
     }
 
-    /// Whether all voters support the level.
+    /// Whether all voters support this `kraft.version`.
     pub fn supports_version(&self, version: KRaftVersion) -> bool {
         self.iter().all(|voter| voter.supported_versions.contains(version))
     }
@@ -167,7 +167,7 @@ impl VoterSet {
             Ok(index) => return Err(self.duplicate_error(index, voter.key)),
             Err(index) => index,
         };
-        Ok(self.spliced(index..index, Some(&voter)))
+        Ok(self.with_range_replaced(index..index, Some(&voter)))
     }
 
     /// The set without a voter. The key must equal the voter's key exactly: the same directory id,
@@ -184,7 +184,7 @@ impl VoterSet {
         if self.len() == 1 {
             return Err(VoterChangeError::OnlyVoter { key: *key });
         }
-        Ok(self.spliced(index..index + 1, None))
+        Ok(self.with_range_replaced(index..index + 1, None))
     }
 
     /// Returns the set with the voter's entry replaced by `voter`. The new entry may add a missing
@@ -212,13 +212,13 @@ impl VoterSet {
         let Some(index) = self.index(voter.key.id) else {
             return Err(self.not_found_error(&voter.key));
         };
-        Ok(self.spliced(index..index + 1, Some(&voter)))
+        Ok(self.with_range_replaced(index..index + 1, Some(&voter)))
     }
 
-    /// Whether every majority of this set has a voter in common with every majority of the other
-    /// one. Only then may one set follow the other: otherwise an epoch could have two leaders, or a
-    /// committed record be lost. Keys are compared with their directory ids. An empty set has no
-    /// majority, so it overlaps every other set.
+    /// Whether every majority of this set has a voter in common with every majority of `other`.
+    /// Only then is a change from one set to the other safe: otherwise an epoch could have two
+    /// leaders, or a committed record be lost. Keys are compared with their directory ids. An empty
+    /// set has no majority, so it overlaps every other set.
     ///
     /// Adding one voter or removing one always keeps the overlap. O(n log n).
     ///
@@ -234,7 +234,7 @@ impl VoterSet {
     }
 
     /// The set with this range replaced by another voter, or by none.
-    fn spliced(&self, range: Range<usize>, replacement: Option<&VoterNode>) -> Self {
+    fn with_range_replaced(&self, range: Range<usize>, replacement: Option<&VoterNode>) -> Self {
         let before = self.voters.get(..range.start).unwrap_or_default();
         let after = self.voters.get(range.end..).unwrap_or_default();
         Self { voters: before.iter().chain(replacement).chain(after).cloned().collect() }

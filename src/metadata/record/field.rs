@@ -10,7 +10,8 @@ use alloc::vec::Vec;
 use core::fmt;
 use uuid::Uuid;
 
-/// A value that `Debug` does not show: a config value, which may be a password, or a SCRAM key.
+/// A value that is redacted in `Debug` output: a config value, which may be a password, or a SCRAM
+/// key.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "a newtype")]
 pub struct Secret<T>(pub T);
@@ -32,7 +33,7 @@ pub(super) trait Field<'a>: Sized {
 }
 
 /// Implements [`Field`] for types of a fixed size, given their conversions from and to bytes.
-macro_rules! fixed_size {
+macro_rules! fixed_size_fields {
     ($($type:ty: $from:expr, $to:expr;)*) => {$(
         impl Field<'_> for $type {
             #[inline]
@@ -48,7 +49,7 @@ macro_rules! fixed_size {
     )*};
 }
 
-fixed_size! {
+fixed_size_fields! {
     i8: i8::from_be_bytes, i8::to_be_bytes;
     i16: i16::from_be_bytes, i16::to_be_bytes;
     u16: u16::from_be_bytes, u16::to_be_bytes;

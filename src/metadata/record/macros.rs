@@ -7,8 +7,9 @@ macro_rules! first_argument {
     };
 }
 
-/// Defines the elements of lists. They are the same in all versions and have no tagged fields.
-macro_rules! elements {
+/// Defines the structs that are elements of arrays. They are the same in all versions and have no
+/// tagged fields.
+macro_rules! array_element_structs {
     ($(
         $(#[$doc:meta])*
         $name:ident { $($(#[$field_doc:meta])* $field:ident: $type:ty,)* }
@@ -50,7 +51,7 @@ pub struct $name<'a> {
 macro_rules! records {
     ($(
         $(#[$doc:meta])*
-        $variant:ident = $id:literal, ..=$highest:literal, $name:ident $(<$life:lifetime>)? {
+        $variant:ident = $id:literal, ..=$highest_version:literal, $name:ident $(<$lifetime:lifetime>)? {
             $($(#[$field_doc:meta])* $field:ident $([since $since:literal])?: $type:ty,)*
         } $(+ tagged {
             $(
@@ -64,13 +65,13 @@ macro_rules! records {
             $(#[$doc])*
             #[derive(Clone, Copy, Debug, PartialEq)]
             #[allow(clippy::exhaustive_structs, reason = "the fields of the schema")]
-pub struct $name $(<$life>)? {
+pub struct $name $(<$lifetime>)? {
                 $($(#[$field_doc])* pub $field: $type,)*
                 $($($(#[$tagged_doc])* pub $tagged: $tagged_type,)*)?
             }
 
-            /// The values of fields that are absent from the bytes.
-            impl $(<$life>)? Default for $name $(<$life>)? {
+            /// The default values, for fields that are absent from the encoded record.
+            impl $(<$lifetime>)? Default for $name $(<$lifetime>)? {
                 #[inline]
                 fn default() -> Self {
                     Self {
@@ -80,14 +81,14 @@ pub struct $name $(<$life>)? {
                 }
             }
 
-            impl<'a> From<$name $(<$life>)?> for MetadataRecord<'a> {
-                fn from(record: $name $(<$life>)?) -> Self {
+            impl<'a> From<$name $(<$lifetime>)?> for MetadataRecord<'a> {
+                fn from(record: $name $(<$lifetime>)?) -> Self {
                     Self::$variant(record)
                 }
             }
 
             #[allow(unused_mut, unused_variables, reason = "unused in some record types")]
-            impl<'a> Body<'a> for $name $(<$life>)? {
+            impl<'a> RecordBody<'a> for $name $(<$lifetime>)? {
                 #[inline]
                 fn decode(reader: &mut Reader<'a>, version: i16) -> Result<Self, FieldError> {
                     let mut record = Self::default();
@@ -159,7 +160,7 @@ pub struct $name $(<$life>)? {
             /// The highest version in Kafka 4.4.0. The lowest is 0.
             pub const fn highest_version(self) -> i16 {
                 match self {
-                    $(Self::$variant => $highest,)*
+                    $(Self::$variant => $highest_version,)*
                 }
             }
         }
@@ -169,7 +170,7 @@ pub struct $name $(<$life>)? {
         #[non_exhaustive]
         #[allow(clippy::large_enum_variant, reason = "a box would make decoding allocate")]
         pub enum MetadataRecord<'a> {
-            $($(#[$doc])* $variant($name $(<$life>)?),)*
+            $($(#[$doc])* $variant($name $(<$lifetime>)?),)*
         }
 
         impl<'a> MetadataRecord<'a> {
@@ -187,7 +188,7 @@ pub struct $name $(<$life>)? {
                 version: i16,
             ) -> Result<Self, FieldError> {
                 match record_type {
-                    $(RecordType::$variant => Body::decode(reader, version).map(Self::$variant),)*
+                    $(RecordType::$variant => RecordBody::decode(reader, version).map(Self::$variant),)*
                 }
             }
 
@@ -204,4 +205,4 @@ pub struct $name $(<$life>)? {
     };
 }
 
-pub(super) use {elements, first_argument, records};
+pub(super) use {array_element_structs, first_argument, records};

@@ -2,7 +2,7 @@
 
 use super::FieldError;
 use super::field::{Field, Secret};
-use super::macros::{elements, first_argument, records};
+use super::macros::{array_element_structs, first_argument, records};
 use crate::codec::{
     Element, Encoding, List, Malformed, Reader, Text, TextTooLong, put_tagged_field_with,
     put_uvarint,
@@ -14,8 +14,8 @@ use uuid::Uuid;
 
 const TAGGED_FIELDS: &str = "tagged fields";
 
-/// The fields of a record, after its frame.
-trait Body<'a>: Sized {
+/// The fields of a record, which follow its frame version, type and version.
+trait RecordBody<'a>: Sized {
     fn decode(reader: &mut Reader<'a>, version: i16) -> Result<Self, FieldError>;
 
     fn encode(&self, version: i16, out: &mut Vec<u8>) -> Result<(), FieldError>;
@@ -32,7 +32,7 @@ impl PartitionChangeRecord<'_> {
     pub const NO_RECOVERY_CHANGE: i8 = -1;
 }
 
-elements! {
+array_element_structs! {
     /// A listener of a broker or a controller.
     EndpointEntry {
         /// The listener's name.
@@ -88,7 +88,7 @@ records! {
     } + tagged {
         /// The online log directories.
         0 => log_dirs [since 3]: List<'a, LogDirectoryId>,
-        /// The directories that take no new replicas.
+        /// The cordoned log directories, which accept no new replicas.
         1 => cordoned_log_dirs [since 4]: Option<List<'a, LogDirectoryId>>,
     }
 
@@ -277,7 +277,7 @@ records! {
         1 => in_controlled_shutdown [since 1]: i8,
         /// The online log directories; empty for unchanged.
         2 => log_dirs [since 2]: List<'a, LogDirectoryId>,
-        /// The directories that take no new replicas; `None` for unchanged.
+        /// The cordoned log directories, which accept no new replicas; `None` for unchanged.
         3 => cordoned_log_dirs [since 3]: Option<List<'a, LogDirectoryId>>,
     }
 

@@ -30,7 +30,8 @@ pub struct ControllerConnection {
 /// An encoded request, with the function that decodes its response to a `T`.
 #[must_use]
 pub struct Call<T> {
-    preamble: Preamble,
+    /// The request's API key, version and correlation id.
+    header_prefix: Preamble,
     bytes: Bytes,
     decode: fn(Preamble, &Bytes) -> Result<T, WireError>,
 }
@@ -48,14 +49,14 @@ impl<T> Call<T> {
     /// The response is malformed, or belongs to another request. In that case, close the
     /// connection.
     pub fn decode(&self, response: &Bytes) -> Result<T, WireError> {
-        (self.decode)(self.preamble, response)
+        (self.decode)(self.header_prefix, response)
     }
 }
 
 /// Forwarded requests may contain passwords, so the bytes are not shown.
 impl<T> fmt::Debug for Call<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Call").field("sent", &self.preamble).finish_non_exhaustive()
+        f.debug_struct("Call").field("sent", &self.header_prefix).finish_non_exhaustive()
     }
 }
 
@@ -116,8 +117,11 @@ impl ControllerConnection {
         self.encode_call(
             version,
             &allocate_producer_ids(broker_id, broker_epoch),
-            |preamble, bytes| {
-                Ok(allocated_producer_ids(&decode::<AllocateProducerIdsRequest>(preamble, bytes)?))
+            |header_prefix, bytes| {
+                Ok(allocated_producer_ids(&decode::<AllocateProducerIdsRequest>(
+                    header_prefix,
+                    bytes,
+                )?))
             },
         )
     }
@@ -132,7 +136,11 @@ impl ControllerConnection {
     ) -> Result<Call<R::Response>, WireError> {
         let mut bytes = BytesMut::new();
         encode_request(&self.next_header::<R>(version), &body.into(), &mut bytes)?;
-        Ok(Call { preamble: Preamble::read(&bytes)?, bytes: bytes.freeze(), decode: decode::<R> })
+        Ok(Call {
+            header_prefix: Preamble::read(&bytes)?,
+            bytes: bytes.freeze(),
+            decode: decode::<R>,
+        })
     }
 
     /// Returns the latest version in `supported` that the peer supports for this request.
@@ -169,20 +177,20 @@ impl ControllerConnection {
         // into `unknown_tagged_fields`.
         body.encode(&mut bytes, version.min(R::VERSIONS.max))
             .map_err(malformed(R::KEY, version))?;
-        Ok(Call { preamble: Preamble::read(&bytes)?, bytes: bytes.freeze(), decode })
+        Ok(Call { header_prefix: Preamble::read(&bytes)?, bytes: bytes.freeze(), decode })
     }
 }
 
 pub(super) fn decode<R: Request>(
-    preamble: Preamble,
+    header_prefix: Preamble,
     bytes: &Bytes,
 ) -> Result<R::Response, WireError> {
     let (header, body) =
-        validation::check_controller_response(bytes, R::KEY, preamble.api_version)?.decode(
+        validation::check_controller_response(bytes, R::KEY, header_prefix.api_version)?.decode(
             bytes,
             |bytes, version| ResponseHeader::decode(bytes, R::Response::header_version(version)),
             <R::Response as Decodable>::decode,
         )?;
-    let (expected, received) = (preamble.correlation_id, header.correlation_id);
+    let (expected, received) = (header_prefix.correlation_id, header.correlation_id);
     if expected == received { Ok(body) } else { Err(WireError::Correlation { expected, received }) }
 }

@@ -15,8 +15,8 @@ use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableT
 
 /// The versions of an API that a broker forwards to the controller; `None` for other APIs.
 ///
-/// Check the API key in the [`Preamble`](crate::wire::Preamble): a forwarded request need not be
-/// decoded.
+/// Read the API key with [`Preamble`](crate::wire::Preamble), which parses only the start of the
+/// request header: a forwarded request need not be decoded.
 pub const fn forwarded_versions(api_key: i16) -> Option<RangeInclusive<i16>> {
     Some(match api_key {
         // CreateTopics
@@ -100,16 +100,20 @@ impl ControllerConnection {
             .with_request_data(request)
             .with_request_principal(Some(principal))
             .with_client_host_address(address);
-        self.encode_call(self.version::<EnvelopeRequest>(0..=0)?, &envelope, |preamble, bytes| {
-            let response = decode::<EnvelopeRequest>(preamble, bytes)?;
-            Ok(match to_result(response.error_code, response.response_data) {
-                Ok(Some(response)) => Forwarded::Response(response),
-                Ok(None) => Forwarded::Failed(ErrorCode::UnknownServerError),
-                Err(ErrorCode::NotController) => Forwarded::NotController,
-                Err(ErrorCode::UnsupportedVersion) => Forwarded::Close,
-                Err(error) => Forwarded::Failed(error),
-            })
-        })
+        self.encode_call(
+            self.version::<EnvelopeRequest>(0..=0)?,
+            &envelope,
+            |header_prefix, bytes| {
+                let response = decode::<EnvelopeRequest>(header_prefix, bytes)?;
+                Ok(match to_result(response.error_code, response.response_data) {
+                    Ok(Some(response)) => Forwarded::Response(response),
+                    Ok(None) => Forwarded::Failed(ErrorCode::UnknownServerError),
+                    Err(ErrorCode::NotController) => Forwarded::NotController,
+                    Err(ErrorCode::UnsupportedVersion) => Forwarded::Close,
+                    Err(error) => Forwarded::Failed(error),
+                })
+            },
+        )
     }
 }
 
@@ -118,7 +122,7 @@ impl ControllerConnection {
 ///
 /// `min.insync.replicas` of `__transaction_state` is 2, or 1 if there is only one replica.
 pub fn internal_topic(kind: CoordinatorType, partitions: i32, replicas: i16) -> CreatableTopic {
-    let specific_configs: &[_] = match kind {
+    let coordinator_configs: &[_] = match kind {
         CoordinatorType::Group => &[("compression.type", "producer")],
         CoordinatorType::Transaction => &[
             ("compression.type", "uncompressed"),
@@ -127,7 +131,7 @@ pub fn internal_topic(kind: CoordinatorType, partitions: i32, replicas: i16) -> 
         ],
     };
     let configs = [("cleanup.policy", "compact"), ("segment.bytes", "104857600")];
-    let configs = configs.iter().chain(specific_configs).map(|(name, value)| {
+    let configs = configs.iter().chain(coordinator_configs).map(|(name, value)| {
         CreatableTopicConfig::default()
             .with_name(str_bytes(name))
             .with_value(Some(str_bytes(value)))

@@ -1,4 +1,5 @@
-//! The requests of a broker's lifecycle.
+//! The requests of a broker's lifecycle: `BrokerRegistration`, `BrokerHeartbeat` and
+//! `AssignReplicasToDirs`.
 
 use super::connection::{Call, ControllerConnection, decode};
 use super::to_result;
@@ -62,8 +63,8 @@ impl ControllerConnection {
             .with_rack(registration.rack.as_deref().map(str_bytes))
             .with_log_dirs(uuids(&registration.directories))
             .with_previous_broker_epoch(registration.previous_epoch.unwrap_or(-1));
-        self.encode_call(version, &request, |preamble, bytes| {
-            let response = decode::<BrokerRegistrationRequest>(preamble, bytes)?;
+        self.encode_call(version, &request, |header_prefix, bytes| {
+            let response = decode::<BrokerRegistrationRequest>(header_prefix, bytes)?;
             Ok(to_result(response.error_code, response.broker_epoch))
         })
     }
@@ -89,8 +90,8 @@ impl ControllerConnection {
             field.extend(cordoned.iter().flat_map(|id| id.as_u128().to_be_bytes()));
             request.unknown_tagged_fields.insert(CORDONED_DIRS_TAG, field.into());
         }
-        self.encode_call(version, &request, |preamble, bytes| {
-            let it = decode::<BrokerHeartbeatRequest>(preamble, bytes)?;
+        self.encode_call(version, &request, |header_prefix, bytes| {
+            let it = decode::<BrokerHeartbeatRequest>(header_prefix, bytes)?;
             let response =
                 HeartbeatResponse::new(it.is_caught_up, it.is_fenced, it.should_shut_down);
             Ok(to_result(it.error_code, response))
@@ -113,17 +114,20 @@ impl ControllerConnection {
             let id = topic_assignments.first()?.partition.topic_id.into();
             Some(TopicData::default().with_topic_id(id).with_partitions(partitions.collect()))
         };
-        let directories = sorted.chunk_by(|a, b| a.directory == b.directory).filter_map(|all| {
-            let topics = all.chunk_by(|a, b| a.partition.topic_id == b.partition.topic_id);
-            let directory = DirectoryData::default().with_id(all.first()?.directory.into());
-            Some(directory.with_topics(topics.filter_map(topic).collect()))
-        });
+        let directories =
+            sorted.chunk_by(|a, b| a.directory == b.directory).filter_map(|dir_assignments| {
+                let topics =
+                    dir_assignments.chunk_by(|a, b| a.partition.topic_id == b.partition.topic_id);
+                let directory =
+                    DirectoryData::default().with_id(dir_assignments.first()?.directory.into());
+                Some(directory.with_topics(topics.filter_map(topic).collect()))
+            });
         let request = AssignReplicasToDirsRequest::default()
             .with_broker_id(broker_id.into())
             .with_broker_epoch(broker_epoch)
             .with_directories(directories.collect());
-        self.encode_call(version, &request, |preamble, bytes| {
-            let response = decode::<AssignReplicasToDirsRequest>(preamble, bytes)?;
+        self.encode_call(version, &request, |header_prefix, bytes| {
+            let response = decode::<AssignReplicasToDirsRequest>(header_prefix, bytes)?;
             let mut failed = Vec::new();
             for directory in &response.directories {
                 for topic in &directory.topics {

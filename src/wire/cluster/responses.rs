@@ -76,7 +76,7 @@ impl<'a> ClusterView<'a> {
         let requested =
             request.topics.as_deref().filter(|topics| version > 0 || !topics.is_empty());
         let entries = requested.unwrap_or_default();
-        let ids = distinct(
+        let ids = sorted_distinct(
             entries.iter().map(|it| TopicId::from(it.topic_id)).filter(|id| !id.is_zero()),
         );
         let lacks_name = entries.iter().any(|topic| topic.name.is_none());
@@ -89,26 +89,31 @@ impl<'a> ClusterView<'a> {
         }
         let names = match requested {
             None => image.topics().map(TopicView::name).collect(),
-            Some(_) if ids.is_empty() => {
-                distinct(entries.iter().filter_map(|topic| Some(topic.name.as_ref()?.as_str())))
-            }
+            Some(_) if ids.is_empty() => sorted_distinct(
+                entries.iter().filter_map(|topic| Some(topic.name.as_ref()?.as_str())),
+            ),
             // As in Kafka, names are ignored if any entry has an id.
-            Some(_) => distinct(ids.iter().filter_map(|&id| Some(image.topic_by_id(id)?.name()))),
+            Some(_) => {
+                sorted_distinct(ids.iter().filter_map(|&id| Some(image.topic_by_id(id)?.name())))
+            }
         };
-        let unknown = ids.iter().filter(|&&id| image.topic_by_id(id).is_none()).map(|&id| {
-            let topic = MetadataResponseTopic::default().with_name(None).with_topic_id(id.into());
-            topic.with_error_code(ErrorCode::UnknownTopicId.code())
-        });
-        let (mut topics, mut topics_to_create): (Vec<_>, _) = (unknown.collect(), Vec::new());
+        let unknown_id_topics =
+            ids.iter().filter(|&&id| image.topic_by_id(id).is_none()).map(|&id| {
+                let topic =
+                    MetadataResponseTopic::default().with_name(None).with_topic_id(id.into());
+                topic.with_error_code(ErrorCode::UnknownTopicId.code())
+            });
+        let (mut topics, mut topics_to_create): (Vec<_>, _) =
+            (unknown_id_topics.collect(), Vec::new());
         let may_create = self.auto_create_topics && request.allow_auto_topic_creation;
         for name in names {
-            let found = image.topic_by_name(name);
+            let topic_image = image.topic_by_name(name);
             let mut topic = MetadataResponseTopic::default()
                 .with_name(Some(str_bytes(name).into()))
-                .with_topic_id(found.map(TopicView::id).unwrap_or_default().into())
+                .with_topic_id(topic_image.map(TopicView::id).unwrap_or_default().into())
                 .with_is_internal(is_internal(name));
-            if let Some(found) = found.filter(|topic| topic.partition_count() > 0) {
-                let partitions = image.partitions(found.id());
+            if let Some(topic_image) = topic_image.filter(|topic| topic.partition_count() > 0) {
+                let partitions = image.partitions(topic_image.id());
                 topic.partitions =
                     partitions.map(|it| self.partition_metadata(it, version)).collect();
             } else if requested.is_none() {
@@ -150,13 +155,14 @@ impl<'a> ClusterView<'a> {
     ) -> MetadataResponsePartition {
         // Version 0 omits the replicas that clients cannot reach.
         let is_listed = |&id: &i32| version > 0 || self.view.alive_node(id).is_some();
-        let listed = |list: &[i32]| broker_ids(list.iter().copied().filter(is_listed));
-        let (replicas, isr) = (listed(partition.replicas()), listed(partition.isr()));
+        let listed_ids = |list: &[i32]| broker_ids(list.iter().copied().filter(is_listed));
+        let (replicas, isr) = (listed_ids(partition.replicas()), listed_ids(partition.isr()));
         let has_all_replicas =
             replicas.len() + isr.len() == partition.replicas().len() + partition.isr().len();
-        let registered = partition.leader().filter(|&id| self.view.image().broker(id).is_some());
-        let leader = registered.filter(|&id| self.view.node(id).is_some());
-        let error = match (registered, leader) {
+        let registered_leader =
+            partition.leader().filter(|&id| self.view.image().broker(id).is_some());
+        let leader = registered_leader.filter(|&id| self.view.node(id).is_some());
+        let error = match (registered_leader, leader) {
             (Some(_), None) if version >= 6 => ErrorCode::ListenerNotFound,
             (_, None) => ErrorCode::LeaderNotAvailable,
             _ if has_all_replicas => ErrorCode::None,
@@ -194,12 +200,12 @@ impl<'a> ClusterView<'a> {
                 .with_rack(node.rack.map(str_bytes))
                 .with_is_fenced(node.is_fenced)
         });
-        let operations = request.include_cluster_authorized_operations;
+        let include_operations = request.include_cluster_authorized_operations;
         response
             .with_cluster_id(str_bytes(self.cluster_id))
             .with_controller_id(controller.unwrap_or(-1).into())
             .with_brokers(brokers.collect())
-            .with_cluster_authorized_operations(if operations {
+            .with_cluster_authorized_operations(if include_operations {
                 ALL_CLUSTER_OPERATIONS
             } else {
                 i32::MIN
@@ -217,19 +223,22 @@ impl<'a> ClusterView<'a> {
         };
         let requested = || request.topics.iter().map(|topic| topic.name.as_str());
         let cursor = request.cursor.as_ref().map(|it| (it.topic_name.as_str(), it.partition_index));
-        let (first_name, first_index) = cursor.unwrap_or_default();
+        let (cursor_topic, cursor_partition) = cursor.unwrap_or_default();
         let mut response = DescribeTopicPartitionsResponse::default();
         let is_all_topics = request.topics.is_empty();
-        if first_index < 0
-            || cursor.is_some() && !is_all_topics && !requested().any(|it| it == first_name)
+        if cursor_partition < 0
+            || cursor.is_some() && !is_all_topics && !requested().any(|it| it == cursor_topic)
         {
             let invalid =
                 |name| topic_entry(name).with_error_code(ErrorCode::InvalidRequest.code());
             return response.with_topics(requested().map(invalid).collect());
         }
-        let all = is_all_topics.then(|| image.topic_names_from(first_name)).into_iter().flatten();
+        let all_names =
+            is_all_topics.then(|| image.topic_names_from(cursor_topic)).into_iter().flatten();
         let mut remaining = request.response_partition_limit.min(self.partitions_max).max(1);
-        for name in all.chain(distinct(requested().filter(|&name| name >= first_name))) {
+        for name in
+            all_names.chain(sorted_distinct(requested().filter(|&name| name >= cursor_topic)))
+        {
             let cursor = |index| {
                 Cursor::default()
                     .with_topic_name(str_bytes(name).into())
@@ -240,20 +249,20 @@ impl<'a> ClusterView<'a> {
             }
             let topic = topic_entry(name).with_topic_authorized_operations(ALL_TOPIC_OPERATIONS);
             let topic = topic.with_is_internal(is_internal(name));
-            let Some(found) = image.topic_by_name(name) else {
+            let Some(topic_image) = image.topic_by_name(name) else {
                 response.topics.push(topic.with_error_code(missing_topic_error(name).code()));
                 continue;
             };
-            let start = if name == first_name { first_index } else { 0 };
-            let end = start.saturating_add(remaining).min(found.partition_count());
+            let start = if name == cursor_topic { cursor_partition } else { 0 };
+            let end = start.saturating_add(remaining).min(topic_image.partition_count());
             remaining -= (end - start).max(0);
             let partitions = (start..end).filter_map(|index| {
-                Some(self.described_partition(index, image.partition(found.id(), index)?))
+                Some(self.described_partition(index, image.partition(topic_image.id(), index)?))
             });
-            response
-                .topics
-                .push(topic.with_topic_id(found.id().into()).with_partitions(partitions.collect()));
-            if end < found.partition_count() {
+            response.topics.push(
+                topic.with_topic_id(topic_image.id().into()).with_partitions(partitions.collect()),
+            );
+            if end < topic_image.partition_count() {
                 return response.with_next_cursor(Some(cursor(end)));
             }
         }
@@ -323,7 +332,7 @@ impl<'a> ClusterView<'a> {
     }
 }
 
-fn distinct<T: Ord>(items: impl Iterator<Item = T>) -> Vec<T> {
+fn sorted_distinct<T: Ord>(items: impl Iterator<Item = T>) -> Vec<T> {
     let mut items: Vec<T> = items.collect();
     sort(&mut items);
     items.dedup();

@@ -59,7 +59,7 @@ impl IdsByPartition {
     }
 
     /// Returns one call per partition. Each call applies `read` to every id of its partition.
-    pub(super) fn queries<S: Shard, T: Any + Send + Sync>(
+    pub(super) fn query_calls<S: Shard, T: Any + Send + Sync>(
         &self,
         read: impl Fn(&mut S, &str, &S::Env<'_>) -> T + Copy + Send + Sync + 'static,
     ) -> Vec<ShardCall<S>> {
@@ -92,7 +92,7 @@ impl IdsByPartition {
 pub(super) fn describe_groups(request: &DescribeGroupsRequest, context: &Context<'_>) -> Exchange {
     let (version, include_operations) = (context.version(), request.include_authorized_operations);
     let partitioned_ids = IdsByPartition::groups(&request.groups, Operation::Describe, context);
-    let calls = partitioned_ids.queries(move |shard: &mut GroupShard, id, _| {
+    let calls = partitioned_ids.query_calls(move |shard: &mut GroupShard, id, _| {
         described_group(id, shard.coordinator().describe(id), version)
     });
     Exchange::from_calls(calls, move |replies, context| {
@@ -101,7 +101,7 @@ pub(super) fn describe_groups(request: &DescribeGroupsRequest, context: &Context
                 described_group(id, Err(ClassicGroupError::Coordinator { code }), version)
             });
         for group in groups.iter_mut().filter(|group| include_operations && group.error_code == 0) {
-            group.authorized_operations = context.group_operations(&group.group_id);
+            group.authorized_operations = context.authorized_group_operations(&group.group_id);
         }
         DescribeGroupsResponse::default().with_groups(groups)
     })
@@ -115,7 +115,7 @@ pub(super) fn describe_consumer_groups(
         "The group has described topic(s) that the client is not authorized to describe.";
     let include_operations = request.include_authorized_operations;
     let partitioned_ids = IdsByPartition::groups(&request.group_ids, Operation::Describe, context);
-    let calls = partitioned_ids.queries(|shard: &mut GroupShard, id, env| {
+    let calls = partitioned_ids.query_calls(|shard: &mut GroupShard, id, env| {
         let group = shard.coordinator().describe_consumer_group(id, env.image);
         described_consumer_group(id, group, env.image)
     });
@@ -135,7 +135,7 @@ pub(super) fn describe_consumer_groups(
                 *group = error_result(&group.group_id, ErrorCode::TopicAuthorizationFailed)
                     .with_error_message(Some(StrBytes::from_static_str(UNAUTHORIZED_TOPICS)));
             } else if include_operations {
-                group.authorized_operations = context.group_operations(&group.group_id);
+                group.authorized_operations = context.authorized_group_operations(&group.group_id);
             }
         }
         ConsumerGroupDescribeResponse::default().with_groups(groups)
@@ -173,7 +173,7 @@ pub(super) fn delete_groups(request: &DeleteGroupsRequest, context: &Context<'_>
 
 /// Concatenates the lists of all coordinator partitions that this broker leads. Fails if a
 /// coordinator is loading.
-fn concatenate<T: Any>(replies: Vec<Reply>) -> Result<Vec<T>, ErrorCode> {
+fn concat_listings<T: Any>(replies: Vec<Reply>) -> Result<Vec<T>, ErrorCode> {
     let mut all = Vec::new();
     for reply in replies {
         match reply.into_value::<Vec<T>>() {
@@ -195,7 +195,7 @@ pub(super) fn list_groups(request: ListGroupsRequest, context: &Context<'_>) -> 
             })
         })
     });
-    Exchange::from_calls(calls, |replies, context| match concatenate::<ListedGroup>(replies) {
+    Exchange::from_calls(calls, |replies, context| match concat_listings::<ListedGroup>(replies) {
         Ok(mut groups) => {
             if !context.allows(Operation::Describe, Resource::Cluster) {
                 groups.retain(|it| {
@@ -219,7 +219,7 @@ pub(super) fn describe_transactions(
     let partitioned_ids = IdsByPartition::new(ids.filter(|id| seen.insert(*id)), |id| {
         context.authorize_transaction(Operation::Describe, id)
     });
-    let calls = partitioned_ids.queries(|shard: &mut TransactionShard, id, _| {
+    let calls = partitioned_ids.query_calls(|shard: &mut TransactionShard, id, _| {
         transaction_state(id, shard.coordinator().describe(id).map_err(|error| error.code()))
     });
     Exchange::from_calls(calls, |replies, context| {
@@ -246,11 +246,12 @@ pub(super) fn list_transactions(
         }
         id_matcher => id_matcher.flatten(),
     };
-    let (response, shared) = (filters.response([]), Arc::new((filters.into_shared(), id_matcher)));
+    let (response, shared_filters) =
+        (filters.response([]), Arc::new((filters.into_shared(), id_matcher)));
     let calls = (0..context.transaction_partitions).map(|partition| {
-        let shared = Arc::clone(&shared);
+        let shared_filters = Arc::clone(&shared_filters);
         TransactionCall::query(partition, move |shard, env| {
-            let (filters, id_matcher) = &*shared;
+            let (filters, id_matcher) = &*shared_filters;
             let matches = |id: &str| id_matcher.as_ref().is_none_or(|matches| matches(id));
             let filter = filters.filter(&matches);
             let listed = shard.coordinator().list(&filter, env.time).map_err(|it| it.code())?;
@@ -258,7 +259,7 @@ pub(super) fn list_transactions(
         })
     });
     Exchange::from_calls(calls, move |replies, context| {
-        match concatenate::<ListedTransaction>(replies) {
+        match concat_listings::<ListedTransaction>(replies) {
             Ok(mut listed) => {
                 listed.retain(|it| {
                     context.allows(

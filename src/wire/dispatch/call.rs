@@ -16,8 +16,8 @@ use crate::request_id::RequestId;
 use crate::topic::TopicPartition;
 use crate::transaction::{MarkOutcome, TransactionMarker, TransactionResponse};
 
-/// One step of a request, which the host runs. The result is a [`Reply`]. The host may fail any
-/// call by replying with an [`ErrorCode`].
+/// One step of a request, which the host (the broker) runs. The result is a [`Reply`]. The host may
+/// fail any call by replying with an [`ErrorCode`].
 #[derive(Debug)]
 #[must_use = "the request waits for its reply"]
 #[non_exhaustive]
@@ -42,9 +42,9 @@ pub enum Call {
 }
 
 impl Call {
-    /// Returns the call that writes a marker to a partition of this broker. A marker for
-    /// `__consumer_offsets` is written through the group coordinator. The reply converts to the
-    /// [`MarkOutcome`] for the transaction coordinator.
+    /// Returns the call that writes a transaction marker to a partition of this broker. A marker
+    /// for `__consumer_offsets` is written through the group coordinator. The reply converts to the
+    /// marker's result ([`MarkOutcome`]) for the transaction coordinator.
     pub fn write_marker(marker: TransactionMarker, partition: TopicPartition) -> Self {
         match u32::try_from(partition.partition) {
             Ok(index) if partition.topic.as_str() == GroupShard::TOPIC => {
@@ -171,7 +171,7 @@ pub(super) enum ReplyKind {
     Code(ErrorCode),
     Group(GroupResponse),
     Transaction(TransactionResponse),
-    /// The result for each partition of a verification.
+    /// The result for each partition of an `AddPartitionsToTxn` with `verifyOnly`.
     Verified(Vec<Result<(), ErrorCode>>),
     Value(Box<dyn Any + Send + Sync>),
     /// The next call to run. Its reply becomes the reply to the original call.
@@ -213,7 +213,7 @@ impl Reply {
         }
     }
 
-    /// The retriable error that stands in for the reply to a call that was never completed.
+    /// The retriable error that replaces the reply to a call that was never completed.
     pub(super) const fn missing() -> Self {
         Self(ReplyKind::Code(ErrorCode::CoordinatorNotAvailable))
     }

@@ -58,9 +58,10 @@ pub enum Resource<'a> {
 /// A compiled regular expression. Returns whether it matches a whole transactional id.
 pub type IdMatcher = Box<dyn Fn(&str) -> bool + Send + Sync>;
 
-/// The context of a request. An [`Exchange`](super::Exchange) does not borrow the context. The
-/// exchange invokes the callbacks only when it is created and when it builds the response, never
-/// under a shard's lock.
+/// The context of a request: Kafka's `RequestContext`, with the metadata image and the broker's
+/// callbacks. The in-flight request ([`Exchange`](super::Exchange)) does not borrow the context. It
+/// invokes the callbacks only when it is created and when it builds the response, never under a
+/// coordinator shard's lock.
 #[derive(Clone, Copy)]
 pub struct Context<'a> {
     pub(super) header: &'a RequestHeader,
@@ -170,7 +171,7 @@ impl<'a> Context<'a> {
     }
 
     /// The `authorized_operations` of a group (KIP-430).
-    pub(super) fn group_operations(&self, group_id: &str) -> i32 {
+    pub(super) fn authorized_group_operations(&self, group_id: &str) -> i32 {
         use Operation::{AlterConfigs, Delete, Describe, DescribeConfigs, Read};
         let operations = [Read, Delete, Describe, DescribeConfigs, AlterConfigs].into_iter();
         let allowed = operations.filter(|&it| self.allows(it, Resource::Group(group_id)));

@@ -1,7 +1,7 @@
 //! The requests of group members, for the classic and the consumer protocol.
 //!
-//! A call owns its decoded request and drops it once started, so the request's buffer is freed
-//! while a member awaits the rebalance.
+//! Each call to a coordinator shard owns its decoded request and drops it once started, so the
+//! request's buffer is freed while a member awaits the rebalance.
 
 use alloc::format;
 use alloc::string::String;
@@ -34,7 +34,7 @@ impl OwnedClient {
         Self { id: context.header.client_id.clone().unwrap_or_default(), host }
     }
 
-    pub(super) fn view(&self) -> GroupClient<'_> {
+    pub(super) fn as_group_client(&self) -> GroupClient<'_> {
         GroupClient { id: &self.id, host: &self.host }
     }
 }
@@ -47,7 +47,7 @@ pub(super) fn join_group(request: JoinGroupRequest, context: &Context<'_>) -> Ex
     let (version, client) = (context.version(), OwnedClient::new(context));
     let partition = context.group_partition(&request.group_id);
     let call = GroupCall::deferred(partition, move |shard, id, env| {
-        with_join_group(&request, version, client.view(), |join| {
+        with_join_group(&request, version, client.as_group_client(), |join| {
             shard.join(id, join, env);
         });
     });
@@ -113,10 +113,16 @@ pub(super) fn consumer_heartbeat(
     let regex = request.subscribed_topic_regex.as_deref().filter(|regex| !regex.is_empty());
     let is_valid = regex.is_none_or(context.is_valid_regex);
     let call = GroupCall::deferred(partition, move |shard, id, env| {
-        let compiles = |_: &str| is_valid;
-        with_consumer_heartbeat(&request, version, client.view(), compiles, |heartbeat| {
-            shard.coordinator().consumer_heartbeat(id, heartbeat, env);
-        });
+        let is_valid_regex = |_: &str| is_valid;
+        with_consumer_heartbeat(
+            &request,
+            version,
+            client.as_group_client(),
+            is_valid_regex,
+            |heartbeat| {
+                shard.coordinator().consumer_heartbeat(id, heartbeat, env);
+            },
+        );
     });
     Exchange::from_call(call, move |reply| {
         let result = match reply.0 {

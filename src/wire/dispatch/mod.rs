@@ -1,10 +1,10 @@
 //! Serves the APIs of groups and transactions on the [`broker`](crate::broker) layer: Kafka's
 //! `KafkaApis` and `GroupCoordinatorService`.
 //!
-//! An [`Exchange`] authorizes a request, looks up its topics, and splits it into [`Call`]s, one for
-//! each coordinator or partition involved. The host (the broker that embeds this crate) runs the
-//! calls and passes back each [`Reply`]. The exchange then builds the response. The host does all
-//! locking and waiting, with the same code for all [`APIS`].
+//! An [`Exchange`] is one in-flight request. It authorizes the request, looks up its topics, and
+//! splits it into [`Call`]s, one for each coordinator or partition involved. The host (the broker
+//! that embeds this crate) runs the calls and passes back each [`Reply`]. The `Exchange` then
+//! builds the response. The host does all locking and waiting, with the same code for all [`APIS`].
 //!
 //! ```
 //! use kafka_coordination::broker::{GroupShard, PartitionLog};
@@ -165,7 +165,8 @@ impl Exchange {
 }
 
 impl<R> Exchange<R> {
-    /// Creates an exchange whose response `respond` builds from one reply per call, in call order.
+    /// Creates an in-flight request whose response `respond` builds from one reply per call, in
+    /// call order.
     fn from_calls<T: Into<R>>(
         calls: impl IntoIterator<Item = impl Into<Call>>,
         respond: impl FnOnce(Vec<Reply>, &Context<'_>) -> T + Send + Sync + 'static,

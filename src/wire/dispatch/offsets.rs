@@ -17,8 +17,9 @@ use crate::wire::group::{
     PendingCommit, PendingDelete, PendingFetch, PendingTxnCommit, offset_fetch_response,
 };
 
-/// The result of a commit or a deletion.
-fn write_result(reply: Reply) -> Result<RefusedPartitions, OffsetsError> {
+/// Extracts the result of an offset commit or deletion: the rejected partitions, or the error of
+/// the whole request.
+fn offset_write_result(reply: Reply) -> Result<RefusedPartitions, OffsetsError> {
     match reply.0 {
         ReplyKind::Group(GroupResponse::Offsets(
             OffsetsAnswer::Commit(result) | OffsetsAnswer::Delete(result),
@@ -33,11 +34,14 @@ pub(super) fn commit(request: OffsetCommitRequest, context: &Context<'_>) -> Exc
         Ok(pending) => Arc::new(pending),
         Err(response) => return Exchange::from_response(response),
     };
-    let (partition, shared) = (context.group_partition(pending.group_id()), Arc::clone(&pending));
+    let (partition, shared_request) =
+        (context.group_partition(pending.group_id()), Arc::clone(&pending));
     let call = GroupCall::deferred(partition, move |shard, id, env| {
-        shared.ask(|commit| shard.coordinator().commit_offsets(id, commit, env));
+        shared_request.ask(|commit| shard.coordinator().commit_offsets(id, commit, env));
     });
-    Exchange::from_call(call, |reply| Arc::unwrap_or_clone(pending).response(write_result(reply)))
+    Exchange::from_call(call, |reply| {
+        Arc::unwrap_or_clone(pending).response(offset_write_result(reply))
+    })
 }
 
 pub(super) fn commit_in_transaction(
@@ -61,7 +65,9 @@ pub(super) fn commit_in_transaction(
             Err(error) => Some(error.code().into()),
         }
     });
-    Exchange::from_call(call, |reply| Arc::unwrap_or_clone(pending).response(write_result(reply)))
+    Exchange::from_call(call, |reply| {
+        Arc::unwrap_or_clone(pending).response(offset_write_result(reply))
+    })
 }
 
 fn commit_txn_offsets(
@@ -92,7 +98,8 @@ impl AdmissionCall {
         self.commit.transactional_id()
     }
 
-    /// The `AddPartitionsToTxn` request for the transaction coordinator.
+    /// The pending verification, which supplies the `AddPartitionsToTxn` request for the
+    /// transaction coordinator.
     pub const fn admission(&self) -> &Admission {
         &self.admission
     }
@@ -115,15 +122,16 @@ pub(super) fn fetch(request: OffsetFetchRequest, context: &Context<'_>) -> Excha
     let (mut calls, mut groups) = (Vec::new(), Vec::new());
     for pending in PendingFetch::each(request, version, context.image, may_describe) {
         let pending = Arc::new(pending);
-        let allowed = context.authorize(Operation::Describe, Resource::Group(pending.group_id()));
-        if allowed.is_ok() {
+        let authorization =
+            context.authorize(Operation::Describe, Resource::Group(pending.group_id()));
+        if authorization.is_ok() {
             let partition = context.group_partition(pending.group_id());
-            let shared = Arc::clone(&pending);
+            let shared_request = Arc::clone(&pending);
             calls.push(GroupCall::deferred(partition, move |shard, id, env| {
-                shared.ask(|fetch| shard.coordinator().fetch_offsets(id, fetch, env));
+                shared_request.ask(|fetch| shard.coordinator().fetch_offsets(id, fetch, env));
             }));
         }
-        groups.push((pending, allowed.err()));
+        groups.push((pending, authorization.err()));
     }
     Exchange::from_calls(calls, move |replies, context| {
         let mut replies = replies.into_iter();
@@ -145,9 +153,13 @@ pub(super) fn delete(request: OffsetDeleteRequest, context: &Context<'_>) -> Exc
         Ok(pending) => Arc::new(pending),
         Err(response) => return Exchange::from_response(response),
     };
-    let (partition, shared) = (context.group_partition(pending.group_id()), Arc::clone(&pending));
+    let (partition, shared_request) =
+        (context.group_partition(pending.group_id()), Arc::clone(&pending));
     let call = GroupCall::deferred(partition, move |shard, id, env| {
-        shared.ask(|group, offsets| shard.coordinator().delete_offsets(id, group, offsets, env));
+        shared_request
+            .ask(|group, offsets| shard.coordinator().delete_offsets(id, group, offsets, env));
     });
-    Exchange::from_call(call, |reply| Arc::unwrap_or_clone(pending).response(write_result(reply)))
+    Exchange::from_call(call, |reply| {
+        Arc::unwrap_or_clone(pending).response(offset_write_result(reply))
+    })
 }

@@ -59,8 +59,9 @@ fn heartbeat(request: HeartbeatRequest, context: &Context<'_>) -> Exchange<Strea
     let member_id = request.member_id.clone();
     let call =
         GroupCall::deferred(context.group_partition(&request.group_id), move |shard, id, env| {
-            request
-                .with_heartbeat(version, client.view(), |it| shard.streams_heartbeat(id, it, env));
+            request.with_heartbeat(version, client.as_group_client(), |it| {
+                shard.streams_heartbeat(id, it, env);
+            });
         });
     Exchange::from_calls([call], |mut replies, context| {
         let mut result = match replies.pop().unwrap_or_else(Reply::missing).0 {
@@ -68,14 +69,14 @@ fn heartbeat(request: HeartbeatRequest, context: &Context<'_>) -> Exchange<Strea
             other => Err(StreamsGroupError::Unavailable { code: other.into_error_code() }),
         };
         if let Ok(response) = &mut result {
-            authorize_creation(response, context);
+            authorize_topic_creation(response, context);
         }
         StreamsResponse::Heartbeat { member_id, result }
     })
 }
 
 /// Clears the internal topics to create, unless the client is authorized to create all of them.
-fn authorize_creation(response: &mut StreamsHeartbeatResponse, context: &Context<'_>) {
+fn authorize_topic_creation(response: &mut StreamsHeartbeatResponse, context: &Context<'_>) {
     if response.topics_to_create.is_empty() || context.allows(Operation::Create, Resource::Cluster)
     {
         return;
@@ -119,7 +120,8 @@ fn describe(request: &DescribeRequest, context: &Context<'_>) -> Exchange<Stream
         groups.extend(accepted_ids.into_iter().zip(replies).map(|(group_id, reply)| {
             let mut group = described_group(group_id, reply, context);
             if include_operations && group.result.is_ok() {
-                group.authorized_operations = Some(context.group_operations(&group.group_id));
+                group.authorized_operations =
+                    Some(context.authorized_group_operations(&group.group_id));
             }
             group
         }));

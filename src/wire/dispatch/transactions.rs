@@ -57,7 +57,7 @@ impl TransactionCall {
 pub(super) fn init_producer(request: InitProducerIdRequest, context: &Context<'_>) -> Exchange {
     let version = context.version();
     let respond = move |result| init_producer_id_response(result, version);
-    let partition = match authorize_init(&request, context) {
+    let partition = match authorize_init_producer_id(&request, context) {
         Ok(Some(partition)) => partition,
         Ok(None) => {
             return Exchange::from_call(Call::NewProducerId, move |reply| {
@@ -84,7 +84,7 @@ pub(super) fn init_producer(request: InitProducerIdRequest, context: &Context<'_
 }
 
 /// Returns the partition of the request's coordinator, or `None` without a transactional id.
-fn authorize_init(
+fn authorize_init_producer_id(
     request: &InitProducerIdRequest,
     context: &Context<'_>,
 ) -> Result<Option<u32>, ErrorCode> {
@@ -114,14 +114,16 @@ pub(super) fn add_partitions(
     context: &Context<'_>,
 ) -> Exchange {
     let version = context.version();
-    let is_broker = version >= BATCHED_VERSION;
-    if is_broker && let Err(code) = context.authorize(Operation::ClusterAction, Resource::Cluster) {
+    let is_from_broker = version >= BATCHED_VERSION;
+    if is_from_broker
+        && let Err(code) = context.authorize(Operation::ClusterAction, Resource::Cluster)
+    {
         return Exchange::from_response(
             AddPartitionsToTxnResponse::default().with_error_code(code.code()),
         );
     }
     let authorize = |resource: Resource<'_>| {
-        if is_broker { Ok(()) } else { context.authorize(Operation::Write, resource) }
+        if is_from_broker { Ok(()) } else { context.authorize(Operation::Write, resource) }
     };
     let mut response = AddPartitionsReply::new(request, version);
     let (mut calls, mut indexes) = (Vec::new(), Vec::new());
@@ -165,11 +167,11 @@ pub(super) fn add_partitions(
 
 pub(super) fn add_offsets(request: &AddOffsetsToTxnRequest, context: &Context<'_>) -> Exchange {
     let version = context.version();
-    let allowed = context
+    let authorization = context
         .authorize_transaction(Operation::Write, &request.transactional_id)
         .and_then(|_| context.authorize(Operation::Read, Resource::Group(&request.group_id)));
-    if allowed.is_err() {
-        return Exchange::from_response(add_offsets_response(allowed, version));
+    if authorization.is_err() {
+        return Exchange::from_response(add_offsets_response(authorization, version));
     }
     if context.group_partitions == 0 {
         // The group's partition is not known yet, and the client retries.
@@ -211,7 +213,7 @@ pub(super) fn end_txn(request: EndTxnRequest, context: &Context<'_>) -> Exchange
 /// Deviation: Kafka writes a marker once per occurrence of its partition in the request, so a small
 /// request could fill a log.
 pub(super) fn write_markers(request: &WriteTxnMarkersRequest, context: &Context<'_>) -> Exchange {
-    let allowed = context
+    let authorization = context
         .authorize(Operation::Alter, Resource::Cluster)
         .or_else(|_| context.authorize(Operation::ClusterAction, Resource::Cluster));
     let (mut calls, mut partitions) = (Vec::new(), Vec::new());
@@ -229,16 +231,16 @@ pub(super) fn write_markers(request: &WriteTxnMarkersRequest, context: &Context<
             continue;
         }
         let partition = TopicPartition::new(name.clone(), index);
-        let checked = allowed.and_then(|()| context.check_partition(topic, index));
-        if checked.is_ok() {
+        let validation = authorization.and_then(|()| context.check_partition(topic, index));
+        if validation.is_ok() {
             calls.push(Call::write_marker(marker, partition.clone()));
         }
-        partitions.push((id, partition, checked));
+        partitions.push((id, partition, validation));
     }
     Exchange::from_calls(calls, move |replies, _| {
         let mut codes = replies.iter().map(Reply::marker_error_code);
-        markers_response(partitions.iter().map(|(id, it, checked)| {
-            let result = checked.and_then(|()| match codes.next() {
+        markers_response(partitions.iter().map(|(id, it, validation)| {
+            let result = validation.and_then(|()| match codes.next() {
                 Some(ErrorCode::None) => Ok(()),
                 code => Err(code.unwrap_or(ErrorCode::UnknownServerError)),
             });

@@ -8,7 +8,7 @@
 //! [`partition_result`] converts the result of a read on the `broker` layer. [`error_response`]
 //! builds the response to a request that fails as a whole.
 //!
-//! # A fetch, from bytes to bytes
+//! # Example: serving an encoded fetch request
 //!
 //! ```
 //! use bytes::{Bytes, BytesMut};

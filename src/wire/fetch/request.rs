@@ -8,7 +8,7 @@ use crate::topic::TopicId;
 use alloc::borrow::ToOwned;
 use alloc::vec::Vec;
 use kafka_protocol::messages::fetch_request;
-use kafka_protocol::messages::{FetchRequest as Message, TopicName as WireName};
+use kafka_protocol::messages::{FetchRequest as WireFetchRequest, TopicName as WireTopicName};
 use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
@@ -20,9 +20,10 @@ use super::versions::{
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[allow(clippy::exhaustive_structs, reason = "constructed by hosts")]
 pub struct FetchSender {
+    /// A hash of the client properties that affect reads, such as its rack and listener:
     /// [`Profile::host`].
     pub profile: u64,
-    /// [`FetchRequest::principal`].
+    /// A key that identifies the client's principal: [`FetchRequest::principal`].
     pub principal: u64,
 }
 
@@ -30,7 +31,7 @@ pub struct FetchSender {
 ///
 /// The replica id is a top-level field up to version 14, and in `ReplicaState` from version 15 on
 /// (KIP-903).
-pub fn replica_id(message: &Message, version: i16) -> i32 {
+pub fn replica_id(message: &WireFetchRequest, version: i16) -> i32 {
     if version >= REPLICA_STATE_VERSION {
         *message.replica_state.replica_id
     } else {
@@ -47,7 +48,7 @@ pub fn replica_id(message: &Message, version: i16) -> i32 {
 /// Topic names are borrowed. O(partitions in the request); allocates nothing for a request without
 /// partitions, and three arrays otherwise.
 pub fn with_request<R>(
-    message: &Message,
+    message: &WireFetchRequest,
     version: i16,
     sender: FetchSender,
     call: impl FnOnce(&FetchRequest<'_>) -> R,
@@ -113,14 +114,14 @@ fn topic_id(wire: Uuid) -> TopicId {
 #[derive(Clone, Debug)]
 pub struct RequestBuilder {
     version: i16,
-    message: Message,
+    message: WireFetchRequest,
 }
 
 impl RequestBuilder {
     /// Starts a request of version 4 to 18. The session `metadata` is ignored below version 7.
     ///
     /// `message` supplies the other fields: `max_wait_ms`, byte limits, isolation level, rack id.
-    pub fn new(version: i16, metadata: FetchMetadata, message: Message) -> Self {
+    pub fn new(version: i16, metadata: FetchMetadata, message: WireFetchRequest) -> Self {
         let metadata = if version < SESSIONS_VERSION { FetchMetadata::LEGACY } else { metadata };
         Self {
             version,
@@ -134,7 +135,7 @@ impl RequestBuilder {
     ///
     /// See [`FetchPlan::version`] for the version, and [`new`](Self::new) for `message`.
     /// O(partitions in the request).
-    pub fn of(version: i16, plan: &FetchPlan<'_>, message: Message) -> Self {
+    pub fn of(version: i16, plan: &FetchPlan<'_>, message: WireFetchRequest) -> Self {
         let mut builder = Self::new(version, plan.metadata(), message);
         for topic in plan.topics(version) {
             builder.fetch(topic.id, topic.name, topic.partitions);
@@ -188,16 +189,16 @@ impl RequestBuilder {
     }
 
     /// Returns the request.
-    pub fn finish(self) -> Message {
+    pub fn finish(self) -> WireFetchRequest {
         self.message
     }
 
-    fn topic_key(&self, id: TopicId, name: &str) -> (Uuid, WireName) {
+    fn topic_key(&self, id: TopicId, name: &str) -> (Uuid, WireTopicName) {
         if self.version >= TOPIC_IDS_VERSION {
-            (Uuid::from_u128(id.as_u128()), WireName::default())
+            (Uuid::from_u128(id.as_u128()), WireTopicName::default())
         } else {
             let name = StrBytes::from_string(name.to_owned());
-            (Uuid::nil(), WireName(name))
+            (Uuid::nil(), WireTopicName(name))
         }
     }
 

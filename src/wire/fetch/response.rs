@@ -12,7 +12,7 @@ use kafka_protocol::messages::fetch_response::{
     AbortedTransaction, EpochEndOffset, FetchableTopicResponse, LeaderIdAndEpoch, NodeEndpoint,
     PartitionData, SnapshotId,
 };
-use kafka_protocol::messages::{FetchRequest, FetchResponse, TopicName as WireName};
+use kafka_protocol::messages::{FetchRequest, FetchResponse, TopicName as WireTopicName};
 use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
@@ -82,7 +82,7 @@ impl ResponseBuilder {
                 self.message.responses.push(if by_id {
                     topic.with_topic_id(id)
                 } else {
-                    topic.with_topic(WireName(StrBytes::from_string(name.to_owned())))
+                    topic.with_topic(WireTopicName(StrBytes::from_string(name.to_owned())))
                 });
             }
         }
@@ -109,7 +109,7 @@ impl ResponseBuilder {
     }
 }
 
-/// The response of version 4 to 18 to a request that as a whole failed with `error`.
+/// The response of version 4 to 18 to a request that failed with the top-level `error`.
 ///
 /// It echoes the request's session id. Below version 13 it also sets the error on each requested
 /// partition, with high watermark -1 and no records.

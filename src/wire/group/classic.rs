@@ -51,7 +51,7 @@ pub fn with_join_group<T>(
     let protocols: Vec<_> = { request.protocols.iter().zip(&metadata) }
         .map(|(it, metadata)| GroupProtocol { name: &it.name, metadata })
         .collect();
-    let has_timeout = version >= REBALANCE_TIMEOUT_VERSION;
+    let has_rebalance_timeout = version >= REBALANCE_TIMEOUT_VERSION;
     call(&JoinGroup {
         version,
         group_id: &request.group_id,
@@ -60,7 +60,7 @@ pub fn with_join_group<T>(
         client_id: client.id,
         client_host: client.host,
         session_timeout_ms: request.session_timeout_ms,
-        rebalance_timeout_ms: if has_timeout {
+        rebalance_timeout_ms: if has_rebalance_timeout {
             request.rebalance_timeout_ms
         } else {
             request.session_timeout_ms

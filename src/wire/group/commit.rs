@@ -112,10 +112,10 @@ impl PendingCommit {
     fn with_lookup<'i>(
         mut request: OffsetCommitRequest,
         version: i16,
-        find: impl FnMut(&str, TopicId) -> Result<TopicView<'i>, ErrorCode>,
+        find_topic: impl FnMut(&str, TopicId) -> Result<TopicView<'i>, ErrorCode>,
     ) -> Result<Self, OffsetCommitResponse> {
         let topics = convert_topics!(take(&mut request.topics), |topic| topic.topic_id);
-        let topics = RequestedTopics::new(topics, version >= TOPIC_IDS_VERSION, find);
+        let topics = RequestedTopics::new(topics, version >= TOPIC_IDS_VERSION, find_topic);
         if topics.is_all_rejected() {
             return Err(commit_response(topics, |_| ErrorCode::None));
         }
@@ -201,11 +201,11 @@ fn commit_response(
 
 /// An in-flight `TxnOffsetCommit` request.
 ///
-/// Before calling [`ask`](Self::ask), the host asks the transaction coordinator of the
-/// [transactional id](Self::transactional_id) to add the group's `__consumer_offsets` partition to
-/// the transaction. Up to version 4, the host only verifies that the partition was added. If adding
-/// or verifying fails, the host passes [`OffsetsError::NotWritten`] to
-/// [`response`](Self::response), with the code from
+/// Before [passing the request to the group coordinator](Self::ask), the host asks the transaction
+/// coordinator of the [transactional id](Self::transactional_id) to add the group's
+/// `__consumer_offsets` partition to the transaction. Up to version 4, the host only verifies that
+/// the partition was added. If adding or verifying fails, the host passes
+/// [`OffsetsError::NotWritten`] to [`response`](Self::response), with the code from
 /// [`TransactionSupport::offset_commit_error`](crate::producer::TransactionSupport::offset_commit_error).
 #[derive(Clone, Debug)]
 pub struct PendingTxnCommit {
@@ -238,10 +238,10 @@ impl PendingTxnCommit {
     fn with_lookup<'i>(
         mut request: TxnOffsetCommitRequest,
         version: i16,
-        find: impl FnMut(&str, TopicId) -> Result<TopicView<'i>, ErrorCode>,
+        find_topic: impl FnMut(&str, TopicId) -> Result<TopicView<'i>, ErrorCode>,
     ) -> Result<Self, TxnOffsetCommitResponse> {
         let topics = convert_topics!(take(&mut request.topics), |topic| topic.topic_id());
-        let topics = RequestedTopics::new(topics, version >= TXN_TOPIC_IDS_VERSION, find);
+        let topics = RequestedTopics::new(topics, version >= TXN_TOPIC_IDS_VERSION, find_topic);
         if topics.is_all_rejected() || request.group_id.is_empty() {
             return Err(txn_commit_response(topics, version, |_| ErrorCode::InvalidGroupId));
         }
@@ -311,9 +311,9 @@ fn txn_commit_response(
     code: impl Fn(usize) -> ErrorCode,
 ) -> TxnOffsetCommitResponse {
     let compatible_code = |code| {
-        let is_unknown = version < LOAD_IN_PROGRESS_VERSION
+        let is_unknown_to_client = version < LOAD_IN_PROGRESS_VERSION
             && code == ErrorCode::CoordinatorLoadInProgress.code();
-        if is_unknown { ErrorCode::CoordinatorNotAvailable.code() } else { code }
+        if is_unknown_to_client { ErrorCode::CoordinatorNotAvailable.code() } else { code }
     };
     let topics = topics.results(code).into_iter().map(|topic| {
         let partitions = topic.partitions.into_iter().map(|(partition, code)| {

@@ -27,9 +27,9 @@ const CONSUMER_MEMBER: i8 = 1;
 /// Calls `call` with the coordinator's view of a `ConsumerGroupHeartbeat` request of this version.
 ///
 /// `compiles` returns whether the host's regex engine accepts a regex. It is not called for the
-/// empty regex, which clears the regex subscription. A host that does not handle
-/// [`Resolve`](crate::group::GroupEffect::Resolve) effects must return `false`. Otherwise the
-/// member joins, but is never assigned the matching topics.
+/// empty regex, which clears the regex subscription. A host that does not [resolve regexes to
+/// topics](crate::group::GroupEffect::Resolve) must return `false`. Otherwise the member joins, but
+/// is never assigned the matching topics.
 pub fn with_consumer_heartbeat<T>(
     request: &ConsumerGroupHeartbeatRequest,
     version: i16,
@@ -43,7 +43,7 @@ pub fn with_consumer_heartbeat<T>(
     let owned: Option<Vec<(TopicId, &[i32])>> = request.topic_partitions.as_ref().map(|topics| {
         topics.iter().map(|it| (it.topic_id.into(), it.partitions.as_slice())).collect()
     });
-    let expression = request.subscribed_topic_regex.as_deref();
+    let regex = request.subscribed_topic_regex.as_deref();
     call(&ConsumerHeartbeat {
         group_id: &request.group_id,
         member_id: &request.member_id,
@@ -52,7 +52,7 @@ pub fn with_consumer_heartbeat<T>(
         rack_id: request.rack_id.as_deref(),
         rebalance_timeout_ms: request.rebalance_timeout_ms,
         topics: topics.as_deref(),
-        expression: expression
+        expression: regex
             .map(|text| TopicExpression { text, compiles: text.is_empty() || compiles(text) }),
         assignor: request.server_assignor.as_deref(),
         owned: owned.as_deref(),
@@ -77,10 +77,10 @@ pub fn consumer_heartbeat_response(
         }
     };
     let assignment = outcome.assignment.map(|partitions| {
-        let is_same = |one: &OwnedPartition, next: &OwnedPartition| {
+        let is_same_topic = |one: &OwnedPartition, next: &OwnedPartition| {
             one.partition.topic_id == next.partition.topic_id
         };
-        let topics = partitions.chunk_by(is_same).map(|topic| {
+        let topics = partitions.chunk_by(is_same_topic).map(|topic| {
             let id = topic.first().map(|it| it.partition.topic_id).unwrap_or_default();
             TopicPartitions::default()
                 .with_topic_id(id.into())

@@ -17,8 +17,8 @@ use crate::error_code::ErrorCode;
 use crate::group::{ClassicGroupError, ConsumerGroupError};
 
 /// The response to a request that the host rejects without calling a coordinator: this broker is
-/// not the group's coordinator, or authorization failed. `None` if this module does not handle the
-/// request's API.
+/// not the group's coordinator, or authorization failed. `None` if the request is not of a group or
+/// offset API.
 ///
 /// As in Kafka, a classic `Heartbeat` gets no error while the coordinator is loading.
 ///

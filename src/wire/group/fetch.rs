@@ -55,8 +55,8 @@ const TOPIC_IDS_VERSION: i16 = 10;
 pub struct PendingFetch {
     version: i16,
     require_stable: bool,
-    /// The requested group, with topic names and current topic ids resolved, and without the
-    /// rejected topics.
+    /// The requested group, with topic names and current topic ids resolved, and without the topics
+    /// in `rejected_topics`.
     group: OffsetFetchRequestGroup,
     rejected_topics: Vec<OffsetFetchResponseTopics>,
 }

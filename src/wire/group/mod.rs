@@ -1,4 +1,4 @@
-//! The messages of groups, for [`crate::group::GroupCoordinator`].
+//! The requests and responses of the group and offset APIs, for [`crate::group::GroupCoordinator`].
 //!
 //! On the [`broker`](crate::broker) layer, [`dispatch`](super::dispatch) calls these functions for
 //! the host (the broker that embeds this crate).
@@ -27,8 +27,8 @@
 //! resolve topic names and ids, filter out the partitions that do not exist, and add the errors of
 //! those partitions to the response.
 //!
-//! The host serves `FindCoordinator` itself, with the leader of the group's
-//! [partition](crate::partition_of).
+//! The host serves `FindCoordinator` itself: the coordinator is the leader of the group's
+//! `__consumer_offsets` [partition](crate::partition_of).
 //!
 //! # Requests with several groups
 //!
@@ -61,7 +61,7 @@
 //! | `ListGroups` | DESCRIBE, or else the group is omitted | DESCRIBE on the cluster shows all groups |
 //! | `DeleteGroups` | DELETE | |
 //!
-//! # A request, from bytes to bytes
+//! # Example: from request bytes to response bytes
 //!
 //! ```
 //! use bytes::{Bytes, BytesMut};

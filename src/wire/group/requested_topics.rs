@@ -1,5 +1,5 @@
-//! The topics of an offset request: which partitions are passed to the coordinator, and which
-//! errors the other partitions get.
+//! The topics of an offset commit or deletion request: which partitions are passed to the
+//! coordinator, and which errors the other partitions get.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -123,12 +123,16 @@ impl<P> RequestedTopics<P> {
                 results.push(TopicResult { name, id, partitions: accepted_codes });
             }
         }
-        if rejected.is_empty() { results } else { merge(rejected.into_iter().chain(results)) }
+        if rejected.is_empty() {
+            results
+        } else {
+            merge_by_topic(rejected.into_iter().chain(results))
+        }
     }
 }
 
 /// Merges the entries of each topic into its first occurrence.
-fn merge(topics: impl Iterator<Item = TopicResult>) -> Vec<TopicResult> {
+fn merge_by_topic(topics: impl Iterator<Item = TopicResult>) -> Vec<TopicResult> {
     let mut merged: Vec<TopicResult> = Vec::new();
     let mut positions = BTreeMap::new();
     for topic in topics {

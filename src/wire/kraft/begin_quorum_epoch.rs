@@ -4,10 +4,12 @@ use alloc::vec;
 use alloc::vec::Vec;
 use kafka_protocol::messages::begin_quorum_epoch_request::{self, LeaderEndpoint};
 use kafka_protocol::messages::begin_quorum_epoch_response::{self, NodeEndpoint};
-use kafka_protocol::messages::{BeginQuorumEpochRequest as Message, BeginQuorumEpochResponse};
+use kafka_protocol::messages::{BeginQuorumEpochRequest as WireRequest, BeginQuorumEpochResponse};
 use uuid::Uuid;
 
-use super::partition::{self, RequestOrigin, listeners, node_endpoints, single, topic_name};
+use super::partition::{
+    self, RequestOrigin, listeners, metadata_topic_name, node_endpoints, single_element,
+};
 use crate::kraft::message::{Answer, BeginQuorumEpochRequest, Node, RequestHeader};
 use crate::kraft::voters::{BlankListenerName, Endpoints, Host, ReplicaKey};
 use crate::wire::str_bytes;
@@ -15,23 +17,24 @@ use crate::wire::str_bytes;
 node_endpoints!(NodeEndpoint);
 
 pub(super) fn parse_request<'m>(
-    message: &'m Message,
+    message: &'m WireRequest,
     origin: &RequestOrigin<'_>,
 ) -> Result<(RequestHeader<'m>, BeginQuorumEpochRequest), BlankListenerName> {
-    let metadata_partition = single(&message.topics).and_then(|topic| {
-        let partition = single(&topic.partitions)?;
+    let metadata_partition = single_element(&message.topics).and_then(|topic| {
+        let partition = single_element(&topic.partitions)?;
         partition::is_metadata(&topic.topic_name, partition.partition_index).then_some(partition)
     });
     let header = origin.header(message.cluster_id.as_ref(), metadata_partition.is_some());
     let empty = begin_quorum_epoch_request::PartitionData::default();
-    let it = metadata_partition.unwrap_or(&empty);
-    let voter = ReplicaKey::from_wire(message.voter_id.0, it.voter_directory_id.as_u128());
+    let partition_data = metadata_partition.unwrap_or(&empty);
+    let voter =
+        ReplicaKey::from_wire(message.voter_id.0, partition_data.voter_directory_id.as_u128());
     let endpoints = message.leader_endpoints.iter();
     let endpoints = endpoints.map(|it| (it.name.as_str(), it.host.as_str(), it.port));
     let request = BeginQuorumEpochRequest {
         voter: (voter.id >= 0).then_some(voter),
-        leader_id: it.leader_id.0,
-        epoch: it.leader_epoch,
+        leader_id: partition_data.leader_id.0,
+        epoch: partition_data.leader_epoch,
         leader_endpoints: Endpoints::from_request(endpoints)?,
     };
     Ok((header, request))
@@ -44,7 +47,7 @@ pub(super) fn response(reply: &Answer<()>, version: i16) -> BeginQuorumEpochResp
             .with_leader_id(partition::leader_id(it.leader_id).into())
             .with_leader_epoch(it.epoch);
         begin_quorum_epoch_response::TopicData::default()
-            .with_topic_name(topic_name())
+            .with_topic_name(metadata_topic_name())
             .with_partitions(vec![partition])
     });
     BeginQuorumEpochResponse::default()
@@ -53,16 +56,16 @@ pub(super) fn response(reply: &Answer<()>, version: i16) -> BeginQuorumEpochResp
         .with_node_endpoints(endpoints(&reply.nodes, version))
 }
 
-pub(super) fn request(begin: &BeginQuorumEpochRequest, cluster_id: &str) -> Message {
+pub(super) fn request(begin: &BeginQuorumEpochRequest, cluster_id: &str) -> WireRequest {
     let directory = |key: ReplicaKey| Uuid::from_u128(key.directory_bits());
     let partition = begin_quorum_epoch_request::PartitionData::default()
         .with_voter_directory_id(begin.voter.map(directory).unwrap_or_default())
         .with_leader_id(begin.leader_id.into())
         .with_leader_epoch(begin.epoch);
     let topic = begin_quorum_epoch_request::TopicData::default()
-        .with_topic_name(topic_name())
+        .with_topic_name(metadata_topic_name())
         .with_partitions(vec![partition]);
-    Message::default()
+    WireRequest::default()
         .with_cluster_id(Some(str_bytes(cluster_id)))
         .with_voter_id(begin.voter.map_or(-1, |voter| voter.id).into())
         .with_topics(vec![topic])
@@ -70,8 +73,8 @@ pub(super) fn request(begin: &BeginQuorumEpochRequest, cluster_id: &str) -> Mess
 }
 
 pub(super) fn parse_response(message: &BeginQuorumEpochResponse) -> Answer<()> {
-    let partition = single(&message.topics).and_then(|topic| {
-        let it = single(&topic.partitions)?;
+    let partition = single_element(&message.topics).and_then(|topic| {
+        let it = single_element(&topic.partitions)?;
         partition::is_metadata(&topic.topic_name, it.partition_index).then(|| {
             partition::partition_response(it.error_code, it.leader_id.0, it.leader_epoch, ())
         })

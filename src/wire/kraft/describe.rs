@@ -7,7 +7,7 @@ use kafka_protocol::messages::{DescribeQuorumRequest, DescribeQuorumResponse};
 use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
-use super::partition::{is_metadata, listeners, single, topic_name};
+use super::partition::{is_metadata, listeners, metadata_topic_name, single_element};
 use crate::error_code::ErrorCode;
 use crate::kraft::{NodeDescription, QuorumDescription, ReplicaDescription};
 
@@ -28,15 +28,16 @@ pub fn describe_quorum_response(
         Some(description) => (partition(description), description.nodes.iter().map(node).collect()),
         None => (partition_error(0, ErrorCode::NotLeaderOrFollower), [].into()),
     };
-    let topic =
-        TopicData::default().with_topic_name(topic_name()).with_partitions([partition].into());
+    let topic = TopicData::default()
+        .with_topic_name(metadata_topic_name())
+        .with_partitions([partition].into());
     DescribeQuorumResponse::default().with_topics([topic].into()).with_nodes(nodes)
 }
 
 /// Whether the request lists only the metadata partition.
 fn is_for_metadata_partition(request: &DescribeQuorumRequest) -> bool {
-    let Some(topic) = single(&request.topics) else { return false };
-    let Some(partition) = single(&topic.partitions) else { return false };
+    let Some(topic) = single_element(&request.topics) else { return false };
+    let Some(partition) = single_element(&topic.partitions) else { return false };
     is_metadata(&topic.topic_name, partition.partition_index)
 }
 

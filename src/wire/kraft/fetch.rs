@@ -3,7 +3,7 @@
 //! The topic is identified only by its id. As on Kafka's controllers, a request below version 13 is
 //! treated as a request for another topic.
 
-use super::partition::{self, METADATA_TOPIC_ID, RequestOrigin, single};
+use super::partition::{self, METADATA_TOPIC_ID, RequestOrigin, single_element};
 use crate::kraft::ReadRecords;
 use crate::kraft::log::{ControlMessage, MetadataBatch, MetadataBatches, OffsetAndEpoch};
 use crate::kraft::message::{
@@ -21,7 +21,7 @@ use kafka_protocol::messages::fetch_response::{
     EpochEndOffset, FetchableTopicResponse, LeaderIdAndEpoch, NodeEndpoint, PartitionData,
     SnapshotId,
 };
-use kafka_protocol::messages::{FetchRequest as Message, FetchResponse};
+use kafka_protocol::messages::{FetchRequest as WireRequest, FetchResponse};
 use uuid::Uuid;
 
 /// The first version of the response with a top-level error code.
@@ -46,29 +46,32 @@ const HIGH_WATERMARK_NOT_SUPPORTED: i64 = i64::MAX;
 const UNKNOWN: i64 = -1;
 
 pub(super) fn parse_request<'m>(
-    message: &'m Message,
+    message: &'m WireRequest,
     origin: &RequestOrigin<'_>,
 ) -> (RequestHeader<'m>, FetchRecordsRequest) {
-    let metadata_partition = single(&message.topics).and_then(|topic| {
-        let partition = single(&topic.partitions)?;
+    let metadata_partition = single_element(&message.topics).and_then(|topic| {
+        let partition = single_element(&topic.partitions)?;
         let is_metadata = topic.topic_id == METADATA_TOPIC_ID && partition.partition == 0;
         is_metadata.then_some(partition)
     });
     let header = origin.header(message.cluster_id.as_ref(), metadata_partition.is_some());
     let empty = FetchPartition::default();
-    let it = metadata_partition.unwrap_or(&empty);
+    let partition_data = metadata_partition.unwrap_or(&empty);
     let replica_id = if origin.version >= REPLICA_STATE_VERSION {
         message.replica_state.replica_id
     } else {
         message.replica_id
     };
     let request = FetchRecordsRequest {
-        replica: ReplicaKey::from_wire(replica_id.0, it.replica_directory_id.as_u128()),
-        leader_epoch: it.current_leader_epoch,
-        log_end: OffsetAndEpoch::new(it.fetch_offset, it.last_fetched_epoch),
+        replica: ReplicaKey::from_wire(replica_id.0, partition_data.replica_directory_id.as_u128()),
+        leader_epoch: partition_data.current_leader_epoch,
+        log_end: OffsetAndEpoch::new(
+            partition_data.fetch_offset,
+            partition_data.last_fetched_epoch,
+        ),
         max_wait_ms: message.max_wait_ms,
         max_bytes: message.max_bytes,
-        high_watermark: match it.high_watermark {
+        high_watermark: match partition_data.high_watermark {
             HIGH_WATERMARK_NOT_SUPPORTED => KnownHighWatermark::Unsupported,
             offset @ 0.. => KnownHighWatermark::At(offset),
             _ => KnownHighWatermark::Unknown,
@@ -115,7 +118,7 @@ pub(super) fn response(
     response
 }
 
-pub(super) fn request(fetch: &FetchRecordsRequest, cluster_id: &str, version: i16) -> Message {
+pub(super) fn request(fetch: &FetchRecordsRequest, cluster_id: &str, version: i16) -> WireRequest {
     let mut partition = FetchPartition::default()
         .with_current_leader_epoch(fetch.leader_epoch)
         .with_fetch_offset(fetch.log_end.offset)
@@ -132,7 +135,7 @@ pub(super) fn request(fetch: &FetchRecordsRequest, cluster_id: &str, version: i1
     }
     let topic =
         FetchTopic::default().with_topic_id(METADATA_TOPIC_ID).with_partitions(vec![partition]);
-    let mut message = Message::default()
+    let mut message = WireRequest::default()
         .with_cluster_id(Some(str_bytes(cluster_id)))
         .with_max_wait_ms(fetch.max_wait_ms)
         .with_max_bytes(fetch.max_bytes)
@@ -149,8 +152,8 @@ pub(super) fn request(fetch: &FetchRecordsRequest, cluster_id: &str, version: i1
 pub(super) fn parse_response(
     message: &FetchResponse,
 ) -> Result<Answer<FetchedRecords<Vec<LogBatch>>>, WireError> {
-    let metadata_partition = single(&message.responses).and_then(|topic| {
-        let partition = single(&topic.partitions)?;
+    let metadata_partition = single_element(&message.responses).and_then(|topic| {
+        let partition = single_element(&topic.partitions)?;
         let is_metadata = topic.topic_id == METADATA_TOPIC_ID && partition.partition_index == 0;
         is_metadata.then_some(partition)
     });
@@ -169,8 +172,8 @@ pub(super) fn parse_response(
 fn fetched_records(partition: &PartitionData) -> Result<FetchedRecords<Vec<LogBatch>>, WireError> {
     let (diverging, snapshot) = (&partition.diverging_epoch, &partition.snapshot_id);
     let diverging = OffsetAndEpoch::new(diverging.end_offset, diverging.epoch);
-    // A snapshot id with only one of its fields set is invalid. Pass it on for the replica to
-    // reject.
+    // A snapshot id with only one of its fields set is invalid. It is kept, so that the replica
+    // rejects it.
     let is_snapshot = snapshot.end_offset >= 0 || snapshot.epoch >= 0;
     let snapshot = OffsetAndEpoch::new(snapshot.end_offset, snapshot.epoch);
     Ok(FetchedRecords {

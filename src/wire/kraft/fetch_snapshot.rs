@@ -9,10 +9,12 @@ use kafka_protocol::messages::fetch_snapshot_request::{
 use kafka_protocol::messages::fetch_snapshot_response::{
     self, LeaderIdAndEpoch, NodeEndpoint, PartitionSnapshot, TopicSnapshot,
 };
-use kafka_protocol::messages::{FetchSnapshotRequest as Message, FetchSnapshotResponse, TopicName};
+use kafka_protocol::messages::{
+    FetchSnapshotRequest as WireRequest, FetchSnapshotResponse, TopicName,
+};
 use uuid::Uuid;
 
-use super::partition::{self, RequestOrigin, node_endpoints, single, topic_name};
+use super::partition::{self, RequestOrigin, metadata_topic_name, node_endpoints, single_element};
 use crate::error_code::ErrorCode;
 use crate::kraft::ReadSnapshot;
 use crate::kraft::log::OffsetAndEpoch;
@@ -26,32 +28,38 @@ const DIRECTORY_ID_VERSION: i16 = 1;
 node_endpoints!(NodeEndpoint);
 
 pub(super) fn parse_request<'m>(
-    message: &'m Message,
+    message: &'m WireRequest,
     origin: &RequestOrigin<'_>,
 ) -> (RequestHeader<'m>, FetchSnapshotRequest) {
     let metadata_partition =
         single_partition(message).filter(|(topic, it)| partition::is_metadata(topic, it.partition));
     let header = origin.header(message.cluster_id.as_ref(), metadata_partition.is_some());
     let empty = RequestedPartition::default();
-    let it = metadata_partition.map_or(&empty, |(_, partition)| partition);
+    let partition_data = metadata_partition.map_or(&empty, |(_, partition)| partition);
     let request = FetchSnapshotRequest {
-        replica: ReplicaKey::from_wire(message.replica_id.0, it.replica_directory_id.as_u128()),
-        leader_epoch: it.current_leader_epoch,
-        snapshot: OffsetAndEpoch::new(it.snapshot_id.end_offset, it.snapshot_id.epoch),
-        position: it.position,
+        replica: ReplicaKey::from_wire(
+            message.replica_id.0,
+            partition_data.replica_directory_id.as_u128(),
+        ),
+        leader_epoch: partition_data.current_leader_epoch,
+        snapshot: OffsetAndEpoch::new(
+            partition_data.snapshot_id.end_offset,
+            partition_data.snapshot_id.epoch,
+        ),
+        position: partition_data.position,
         max_bytes: message.max_bytes,
     };
     (header, request)
 }
 
 /// Returns the request's partition, if the request has exactly one partition.
-fn single_partition(message: &Message) -> Option<(&TopicName, &RequestedPartition)> {
-    let topic = single(&message.topics)?;
-    single(&topic.partitions).map(|partition| (&topic.name, partition))
+fn single_partition(message: &WireRequest) -> Option<(&TopicName, &RequestedPartition)> {
+    let topic = single_element(&message.topics)?;
+    single_element(&topic.partitions).map(|partition| (&topic.name, partition))
 }
 
 /// The single partition of a request, if it is not the metadata partition.
-pub(super) fn other_partition(message: &Message) -> Option<(TopicName, i32)> {
+pub(super) fn other_partition(message: &WireRequest) -> Option<(TopicName, i32)> {
     let (topic, it) = single_partition(message)?;
     (!partition::is_metadata(topic, it.partition)).then(|| (topic.clone(), it.partition))
 }
@@ -90,7 +98,7 @@ pub(super) fn response(
             partition.position = position;
             partition.unaligned_records = bytes;
         }
-        TopicSnapshot::default().with_name(topic_name()).with_partitions(vec![partition])
+        TopicSnapshot::default().with_name(metadata_topic_name()).with_partitions(vec![partition])
     });
     FetchSnapshotResponse::default()
         .with_error_code(reply.error.code())
@@ -98,7 +106,7 @@ pub(super) fn response(
         .with_node_endpoints(endpoints(&reply.nodes, version))
 }
 
-pub(super) fn request(fetch: &FetchSnapshotRequest, cluster_id: &str, version: i16) -> Message {
+pub(super) fn request(fetch: &FetchSnapshotRequest, cluster_id: &str, version: i16) -> WireRequest {
     let OffsetAndEpoch { offset, epoch } = fetch.snapshot;
     let snapshot =
         fetch_snapshot_request::SnapshotId::default().with_end_offset(offset).with_epoch(epoch);
@@ -110,9 +118,9 @@ pub(super) fn request(fetch: &FetchSnapshotRequest, cluster_id: &str, version: i
         partition.replica_directory_id = Uuid::from_u128(fetch.replica.directory_bits());
     }
     let topic = fetch_snapshot_request::TopicSnapshot::default()
-        .with_name(topic_name())
+        .with_name(metadata_topic_name())
         .with_partitions(vec![partition]);
-    Message::default()
+    WireRequest::default()
         .with_cluster_id(Some(str_bytes(cluster_id)))
         .with_replica_id(fetch.replica.id.into())
         .with_max_bytes(fetch.max_bytes)
@@ -120,8 +128,8 @@ pub(super) fn request(fetch: &FetchSnapshotRequest, cluster_id: &str, version: i
 }
 
 pub(super) fn parse_response(message: &FetchSnapshotResponse) -> Answer<FetchedSnapshot<Bytes>> {
-    let partition = single(&message.topics).and_then(|topic| {
-        let it = single(&topic.partitions)?;
+    let partition = single_element(&message.topics).and_then(|topic| {
+        let it = single_element(&topic.partitions)?;
         partition::is_metadata(&topic.name, it.index).then(|| {
             let (id, leader) = (&it.snapshot_id, &it.current_leader);
             let body = FetchedSnapshot {

@@ -1,7 +1,7 @@
-//! Requests that a replica receives, and its replies.
+//! Decoding the requests that a `KRaft` replica receives, and encoding its responses.
 
 use super::partition::RequestOrigin;
-use super::voters::acknowledge;
+use super::voters::parse_acknowledge;
 use super::{
     add_voter, add_voter_response, begin_quorum_epoch, end_quorum_epoch, fetch, fetch_snapshot,
     remove_voter, remove_voter_response, update_voter, update_voter_response, versions, vote,
@@ -66,9 +66,9 @@ impl Received {
     /// `ApiVersions` of an unknown version: see
     /// [`unsupported_api_versions`](super::unsupported_api_versions).
     pub fn decode(request: Bytes) -> Result<Self, WireError> {
-        let preamble = Preamble::read(&request)?;
-        versions::check_served(preamble.api_key, preamble.api_version)?;
-        let mut reply_to = ReplyTo::new(preamble);
+        let header_prefix = Preamble::read(&request)?;
+        versions::check_served(header_prefix.api_key, header_prefix.api_version)?;
+        let mut reply_to = ReplyTo::new(header_prefix);
         let (_, message) = decode_request(request)?;
         if let RequestKind::FetchSnapshot(message) = &message {
             reply_to = reply_to.with_other_partition(fetch_snapshot::other_partition(message));
@@ -112,7 +112,7 @@ impl Received {
                 Asked::FetchSnapshot(header, request)
             }
             RequestKind::AddRaftVoter(message) => {
-                Asked::AddVoter(add_voter(message, acknowledge(message))?)
+                Asked::AddVoter(add_voter(message, parse_acknowledge(message))?)
             }
             RequestKind::RemoveRaftVoter(message) => Asked::RemoveVoter(remove_voter(message)),
             RequestKind::UpdateRaftVoter(message) => {
@@ -134,7 +134,7 @@ pub struct ReplyTo {
 }
 
 impl ReplyTo {
-    /// Creates the state for the request with this preamble, for any API.
+    /// Creates the state for a request of any API, from the fixed prefix of its header.
     pub const fn new(preamble: Preamble) -> Self {
         Self { preamble, other_partition: None }
     }
@@ -148,13 +148,13 @@ impl ReplyTo {
         self.preamble.api_version
     }
 
-    /// Encodes the header and body of a replica's reply, without the frame's length prefix.
+    /// Encodes the header and body of a replica's response, without the frame's length prefix.
     ///
     /// `bytes` are the records for a `Fetch` response, or the snapshot chunk for a `FetchSnapshot`
     /// response, which the host has read from storage. Other APIs ignore `bytes`. O(bytes).
     ///
     /// # Errors
-    /// [`WireError::UnsupportedApi`] if the reply is for another API; [`WireError::Malformed`] if a
+    /// [`WireError::UnsupportedApi`] if `reply` is for another API; [`WireError::Malformed`] if a
     /// field is too long to encode.
     pub fn encode_reply(&self, reply: &Reply, bytes: Bytes) -> Result<Bytes, WireError> {
         let version = self.version();

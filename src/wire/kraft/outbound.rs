@@ -1,4 +1,4 @@
-//! Requests that a replica sends, and the responses to them.
+//! Encoding the requests that a `KRaft` replica sends, and decoding their responses.
 
 use super::partition::error_from_code;
 use super::vote::PRE_VOTE_VERSION;
@@ -22,7 +22,7 @@ use core::fmt::Display;
 use kafka_protocol::messages::{ApiKey, RequestHeader, ResponseKind};
 use kafka_protocol::protocol::Encodable;
 
-/// The sender's identity, which requests carry.
+/// The cluster id and client id that a replica puts in its requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(clippy::exhaustive_structs, reason = "released as exhaustive")]
 pub struct RequestSender<'a> {
@@ -33,7 +33,8 @@ pub struct RequestSender<'a> {
 }
 
 /// Encodes the header and body of a replica's request, without the frame's length prefix, at the
-/// latest version that `peer` supports. Keep the returned preamble for [`decode_answer`].
+/// latest version that `peer` supports. Keep the returned [`Preamble`] (API key, version and
+/// correlation id) for [`decode_answer`].
 ///
 /// # Errors
 /// - [`WireError::UnsupportedVersion`]: the peer supports no version that can express the request.
@@ -81,9 +82,9 @@ pub fn encode_request(
             let add = AddVoter { cluster_id, voter: *voter, endpoints, acknowledge };
             let message = add_voter_request(&add, *timeout_ms);
             let encoder = encoder_for(ApiKey::AddRaftVoter, ACK_WHEN_COMMITTED_VERSION)?;
-            let (preamble, mut bytes) = encoder.header(0)?;
+            let (header_prefix, mut bytes) = encoder.header(0)?;
             encode_add_voter(&message, acknowledge, encoder.version, &mut bytes)?;
-            Ok((preamble, bytes.freeze()))
+            Ok((header_prefix, bytes.freeze()))
         }
         Request::RemoveVoter(voter) => {
             let remove = RemoveVoter { cluster_id: Some(cluster_id), voter: *voter };
@@ -93,7 +94,7 @@ pub fn encode_request(
     }
 }
 
-/// A request that is being encoded.
+/// Encodes one request at the negotiated version.
 struct RequestEncoder<'a> {
     key: ApiKey,
     version: i16,
@@ -126,9 +127,9 @@ impl<'a> RequestEncoder<'a> {
     fn encode(&self, body: &impl Encodable) -> Result<(Preamble, Bytes), WireError> {
         let malformed = |error| self.malformed(&error);
         let size = body.compute_size(self.version).map_err(malformed)?;
-        let (preamble, mut bytes) = self.header(size)?;
+        let (header_prefix, mut bytes) = self.header(size)?;
         body.encode(&mut bytes, self.version).map_err(malformed)?;
-        Ok((preamble, bytes.freeze()))
+        Ok((header_prefix, bytes.freeze()))
     }
 
     /// Encodes the header into a buffer with capacity for `body_size` more bytes.
@@ -154,8 +155,8 @@ impl<'a> RequestEncoder<'a> {
 }
 
 /// Decodes a peer's response, starting at its header, for
-/// [`Replica::handle_response`](crate::kraft::Replica::handle_response). `request` is the preamble
-/// of the request, and `listener` is the controller listener that the replicas use.
+/// [`Replica::handle_response`](crate::kraft::Replica::handle_response). `request` is the fixed
+/// prefix of the request's header, and `listener` is the controller listener that the replicas use.
 ///
 /// Lengths, counts and batches are checked before anything is allocated for them, as in
 /// [`decode_request`](crate::wire::decode_request), so memory use is bounded by the size of the

@@ -1,4 +1,4 @@
-//! Helpers shared by the messages about the metadata partition.
+//! Helpers shared by the `KRaft` requests and responses that refer to the metadata partition.
 
 use alloc::vec::Vec;
 use kafka_protocol::messages::TopicName;
@@ -40,15 +40,15 @@ impl RequestOrigin<'_> {
 }
 
 /// Returns the only element, or `None` if the list does not have exactly one.
-pub(super) const fn single<T>(list: &[T]) -> Option<&T> {
+pub(super) const fn single_element<T>(list: &[T]) -> Option<&T> {
     match list {
-        [single] => Some(single),
+        [element] => Some(element),
         _ => None,
     }
 }
 
 /// The name of the metadata topic, as messages carry it.
-pub(super) fn topic_name() -> TopicName {
+pub(super) fn metadata_topic_name() -> TopicName {
     StrBytes::from_static_str(METADATA_TOPIC).into()
 }
 

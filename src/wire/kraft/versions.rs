@@ -96,7 +96,7 @@ pub fn api_versions_response(
             .with_max_version(supported.max())
     });
     ApiVersionsResponse::default()
-        .with_api_keys(apis.into_iter().map(api).collect())
+        .with_api_keys(apis.into_iter().map(api_version_entry).collect())
         .with_supported_features(feature.into_iter().collect())
 }
 
@@ -107,14 +107,15 @@ pub fn api_versions_response(
 /// Same as [`ReplyTo::encode`]. These errors do not occur in practice.
 pub fn unsupported_api_versions(request: Preamble) -> Result<Bytes, WireError> {
     let key = ApiKey::ApiVersions as i16;
-    let supported_apis = served_versions().filter(|(served, _)| *served == key).map(api);
+    let supported_apis =
+        served_versions().filter(|(served, _)| *served == key).map(api_version_entry);
     let response = ApiVersionsResponse::default()
         .with_error_code(ErrorCode::UnsupportedVersion.code())
         .with_api_keys(supported_apis.collect());
     ReplyTo::new(Preamble { api_version: 0, ..request }).encode(&response)
 }
 
-fn api((key, versions): (i16, RangeInclusive<i16>)) -> ApiVersion {
+fn api_version_entry((key, versions): (i16, RangeInclusive<i16>)) -> ApiVersion {
     ApiVersion::default()
         .with_api_key(key)
         .with_min_version(*versions.start())
@@ -180,7 +181,7 @@ impl PeerVersions {
 
 impl Default for PeerVersions {
     fn default() -> Self {
-        let only = |(key, _, last)| matches!(key, ApiKey::ApiVersions).then_some(last);
-        Self { latest: SENT_APIS.map(only) }
+        let api_versions_only = |(key, _, last)| matches!(key, ApiKey::ApiVersions).then_some(last);
+        Self { latest: SENT_APIS.map(api_versions_only) }
     }
 }

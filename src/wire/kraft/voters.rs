@@ -189,13 +189,13 @@ pub fn decode_add_voter(
     let (header, RequestKind::AddRaftVoter(mut body)) = decode_request(request)? else {
         return Err(WireError::UnsupportedApi { api_key });
     };
-    let acknowledge = acknowledge(&body);
+    let acknowledge = parse_acknowledge(&body);
     body.unknown_tagged_fields.clear();
     Ok((header, body, acknowledge))
 }
 
 /// The `AckWhenCommitted` of a request that [`decode_request`] has decoded.
-pub(super) fn acknowledge(request: &AddRaftVoterRequest) -> Acknowledge {
+pub(super) fn parse_acknowledge(request: &AddRaftVoterRequest) -> Acknowledge {
     if request.ack_when_committed() { Acknowledge::Committed } else { Acknowledge::Appended }
 }
 

@@ -37,8 +37,8 @@ pub fn fetch_origin(request: &FetchRequest, version: i16) -> FetchOrigin {
     FetchOrigin::consumer(version, isolation, &request.rack_id)
 }
 
-/// One partition for [`ResponseBuilder::push`](crate::wire::fetch::ResponseBuilder::push), without
-/// its records.
+/// Builds a partition's response entry, without its records, for
+/// [`ResponseBuilder::push`](crate::wire::fetch::ResponseBuilder::push).
 pub fn partition_data<R>(partition: i32, result: &FetchResult<R>) -> PartitionData {
     let diverging = result.diverging_epoch.unwrap_or(OffsetAndEpoch::new(-1, -1));
     let (leader_id, leader_epoch) = result.current_leader.unwrap_or((-1, -1));
@@ -60,8 +60,8 @@ pub fn partition_data<R>(partition: i32, result: &FetchResult<R>) -> PartitionDa
         )
 }
 
-/// [Begins](Replication::begin_fetch) the next fetch from a leader, and returns its message in one
-/// of the [`REPLICA_FETCH_VERSIONS`].
+/// [Begins](Replication::begin_fetch) the next fetch from a leader, and returns its `FetchRequest`
+/// at one of the [`REPLICA_FETCH_VERSIONS`].
 #[must_use = "fetching from this leader stalls until the request is finished"]
 pub fn replica_fetch_request(
     replication: &mut Replication,
@@ -113,7 +113,7 @@ pub fn fetched_partitions(
     })
 }
 
-/// The message of a follower's `ListOffsets` request, for version 4 or later.
+/// Builds a follower's `ListOffsets` request, for version 4 or later.
 pub fn list_offsets_request(request: &ReplicaListOffsets) -> ListOffsetsRequest {
     let partition = ListOffsetsPartition::default()
         .with_partition_index(request.id.partition)

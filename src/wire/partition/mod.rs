@@ -30,8 +30,8 @@ use kafka_protocol::messages::{
     OffsetForLeaderEpochResponse, alter_partition_request, alter_partition_response,
 };
 
-/// The message for an [`Effect::AlterPartition`](partition::Effect::AlterPartition). O(total size
-/// of the proposed ISRs).
+/// Builds the request for an [`Effect::AlterPartition`](partition::Effect::AlterPartition). O(total
+/// size of the proposed ISRs).
 ///
 /// Use version 3 if the controller supports it. Version 2 has no broker epochs, so the controller
 /// cannot reject the addition of a follower that has restarted since its last fetch (KIP-903).
@@ -88,7 +88,7 @@ pub struct EpochQuery<'a> {
 /// The response to an `OffsetForLeaderEpoch` request. O(partitions).
 ///
 /// For each partition `lookup` authorizes the client (`CLUSTER_ACTION`, or `DESCRIBE` on the
-/// topic), finds the partition's key, and calls
+/// topic), finds the partition's `PartitionKey`, and calls
 /// [`offset_for_leader_epoch`](partition::ReplicaManager::offset_for_leader_epoch).
 pub fn offset_for_leader_epoch_response(
     request: &OffsetForLeaderEpochRequest,

@@ -4,7 +4,8 @@
 //! the API key of each request with [`StreamsApi::from_key`], and on a match takes these steps:
 //!
 //! 1. [`decode_request`].
-//! 2. [`Exchange::streams`](super::dispatch::Exchange::streams). Run it like any other exchange.
+//! 2. [`Exchange::streams`](super::dispatch::Exchange::streams). Drive the `Exchange` (one request
+//!    and its response) as for any other API.
 //! 3. For a [heartbeat](StreamsResponse::heartbeat_mut), create the
 //!    [internal topics](crate::broker::InternalTopics) that are missing.
 //! 4. [`encode_response`].

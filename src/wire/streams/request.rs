@@ -111,7 +111,8 @@ impl DescribeRequest {
 }
 
 impl HeartbeatRequest {
-    /// Calls `call` with the coordinator's view of a request of this version.
+    /// Converts a request of this version for the coordinator, and passes the borrowed result to
+    /// `call`.
     pub fn with_heartbeat<T>(
         &self,
         version: i16,

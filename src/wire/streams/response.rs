@@ -41,7 +41,7 @@ pub enum StreamsResponse {
 }
 
 impl StreamsResponse {
-    /// The response to a heartbeat that has succeeded, for
+    /// The response to a successful heartbeat, for
     /// [`InternalTopics::to_create`](crate::broker::InternalTopics::to_create).
     pub const fn heartbeat_mut(&mut self) -> Option<&mut StreamsHeartbeatResponse> {
         match self {
@@ -143,6 +143,8 @@ impl Writer {
         self
     }
 
+    /// Writes a compact string.
+    ///
     /// Deviation: an error message that quotes the request is truncated to `SHORT_STRING_MAX`, the
     /// longest string that clients accept. Kafka fails to encode such a response.
     fn string(&mut self, string: &str) -> &mut Self {

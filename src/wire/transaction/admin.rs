@@ -17,8 +17,8 @@ use crate::transaction::{ProducerKey, TransactionEntry, TransactionFilter, Trans
 /// [`describe`](crate::transaction::TransactionCoordinator::describe) or from the host's error.
 /// O(partitions).
 ///
-/// It lists all topics of the transaction. A host with access control removes the topics that the
-/// client may not describe.
+/// The entry lists all topics of the transaction. A host with access control removes the topics
+/// that the client may not describe.
 pub fn transaction_state(
     transactional_id: &str,
     entry: Result<&TransactionEntry, ErrorCode>,
@@ -102,11 +102,11 @@ impl<'m> ListFilters<'m> {
         self.pattern
     }
 
-    /// The filters for all coordinators of a broker to share. They keep only whether there is a
-    /// pattern, and not the unknown states.
+    /// Converts to owned filters that all coordinators of a broker can share. The result records
+    /// only whether there is a pattern, and drops the unknown states.
     pub(in crate::wire) fn into_shared(self) -> ListFilters<'static> {
         let Self { mut producer_ids, states, longer_than_ms, pattern, .. } = self;
-        // Each coordinator sorts a copy, which is O(n) if they are already sorted.
+        // Each coordinator sorts a copy of the ids, which is O(n) if they are already sorted.
         producer_ids.sort_unstable();
         let (pattern, unknown_states) = (pattern.map(|_| ""), Vec::new());
         ListFilters { producer_ids, states, unknown_states, longer_than_ms, pattern }

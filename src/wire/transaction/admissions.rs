@@ -14,8 +14,9 @@ use crate::transaction::{AddPartitions, ProducerKey, TopicPartitions};
 use crate::transaction_version::TransactionVersion;
 
 /// Batches the partition verifications and additions (KIP-890) for the coordinators on one broker
-/// into one `AddPartitionsToTxn` request: Kafka's `AddPartitionsToTxnManager`. `W` is the host's
-/// handle for the request that waits for an [`Admission`], such as a channel sender.
+/// into one `AddPartitionsToTxn` request: Kafka's `AddPartitionsToTxnManager`. An [`Admission`] is
+/// one such verification or addition. `W` is the host's handle for the request that waits for it,
+/// such as a channel sender.
 ///
 /// ```
 /// use kafka_coordination::ErrorCode;
@@ -23,7 +24,7 @@ use crate::transaction_version::TransactionVersion;
 /// use kafka_coordination::wire::transaction::AdmissionBatch;
 /// use kafka_protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
 ///
-/// /// Returns the error codes for `PartitionLog::admit`, in the order of the admissions.
+/// /// Returns the error codes for `PartitionLog::admit`, in the order of `admissions`.
 /// fn admit(
 ///     admissions: &[(&str, Admission)],
 ///     send: impl Fn(AddPartitionsToTxnRequest) -> Option<AddPartitionsToTxnResponse>,
@@ -96,9 +97,8 @@ impl<W> AdmissionBatch<W> {
     /// in push order. O(n log n), with n partitions in the batch and the response.
     ///
     /// The request has one producer id and epoch per transactional id, and the result applies only
-    /// to that producer. An admission with an earlier epoch gets `INVALID_PRODUCER_EPOCH`. Any
-    /// other admission without a result from the coordinator gets the retriable
-    /// `NETWORK_EXCEPTION`.
+    /// to that producer. An entry with an earlier epoch gets `INVALID_PRODUCER_EPOCH`. Any other
+    /// entry without a result from the coordinator gets the retriable `NETWORK_EXCEPTION`.
     pub fn results(
         self,
         response: Option<&AddPartitionsToTxnResponse>,

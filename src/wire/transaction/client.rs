@@ -6,7 +6,7 @@ use kafka_protocol::messages::{
     InitProducerIdResponse, TransactionalId,
 };
 
-use super::{compatible_code, error_from_code};
+use super::{error_code_for_version, error_from_code};
 use crate::coordinator::partition_of;
 use crate::error_code::ErrorCode;
 use crate::producer::ProducerIdBlock;
@@ -57,7 +57,7 @@ pub fn init_producer_id_response(
 ) -> InitProducerIdResponse {
     let (error, producer) = split_result(result, NO_PRODUCER);
     InitProducerIdResponse::default()
-        .with_error_code(compatible_code(error, version, INIT_PRODUCER_ID_FENCED_VERSION))
+        .with_error_code(error_code_for_version(error, version, INIT_PRODUCER_ID_FENCED_VERSION))
         .with_producer_id(producer.id.into())
         .with_producer_epoch(producer.epoch)
 }
@@ -69,8 +69,8 @@ fn split_result<T>(result: Result<T, ErrorCode>, fallback: T) -> (ErrorCode, T) 
     }
 }
 
-/// Calls `call` with the coordinator's view of an `AddOffsetsToTxn` request, which adds the group's
-/// `__consumer_offsets` partition to the transaction.
+/// Converts an `AddOffsetsToTxn` request for the coordinator, and passes the result to `call`. The
+/// request adds the group's `__consumer_offsets` partition to the transaction.
 ///
 /// `topic` is the name `__consumer_offsets`, and `partitions` is the partition count of that topic.
 pub fn with_add_offsets<T>(
@@ -95,7 +95,7 @@ pub fn add_offsets_response(
     version: i16,
 ) -> AddOffsetsToTxnResponse {
     let (error, ()) = split_result(result, ());
-    AddOffsetsToTxnResponse::default().with_error_code(compatible_code(
+    AddOffsetsToTxnResponse::default().with_error_code(error_code_for_version(
         error,
         version,
         PRODUCER_FENCED_VERSION,
@@ -121,7 +121,7 @@ pub fn end_transaction_response(
     let (error, producer) = split_result(result, None);
     let producer = producer.unwrap_or(NO_PRODUCER);
     EndTxnResponse::default()
-        .with_error_code(compatible_code(error, version, PRODUCER_FENCED_VERSION))
+        .with_error_code(error_code_for_version(error, version, PRODUCER_FENCED_VERSION))
         .with_producer_id(producer.id.into())
         .with_producer_epoch(producer.epoch)
 }

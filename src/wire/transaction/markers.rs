@@ -72,7 +72,8 @@ impl<C: PartialEq> MarkerBatch<C> {
         self.markers.is_empty()
     }
 
-    /// Adds the fields of a [`Mark`](crate::transaction::TransactionEffect::Mark) effect. O(1).
+    /// Adds a marker for one partition: the fields of a
+    /// [`Mark`](crate::transaction::TransactionEffect::Mark) effect. O(1).
     pub fn push(
         &mut self,
         coordinator: C,
@@ -185,13 +186,13 @@ pub fn markers_response<'r>(
     while let Some(&(producer_id, topic, ..)) = results.peek() {
         // A topic name can be long, so it is looked up once for consecutive partitions.
         let is_same = |it: &(i64, &str, _, _)| it.0 == producer_id && core::ptr::eq(it.1, topic);
-        let run =
+        let topic_results =
             core::iter::from_fn(|| results.next_if(is_same)).map(|(.., partition, result)| {
                 WritableTxnMarkerPartitionResult::default()
                     .with_partition_index(partition)
                     .with_error_code(result.err().unwrap_or(ErrorCode::None).code())
             });
-        producers.entry(producer_id).or_default().entry(topic).or_default().extend(run);
+        producers.entry(producer_id).or_default().entry(topic).or_default().extend(topic_results);
     }
     // Kafka's coordinator reads only one entry per producer id, so that entry must have all results
     // of the producer.

@@ -19,7 +19,7 @@
 //! Old clients do not know `PRODUCER_FENCED`. The functions that build responses take the request
 //! version, and replace that error with `INVALID_PRODUCER_EPOCH` where Kafka does.
 //!
-//! # A request, from bytes to bytes
+//! # Example: from request bytes to response bytes
 //!
 //! ```
 //! use bytes::{Bytes, BytesMut};
@@ -122,7 +122,7 @@ fn error_from_code(code: i16) -> ErrorCode {
 
 /// The error code for a request of this version. Below `fenced_version`, `PRODUCER_FENCED` becomes
 /// `INVALID_PRODUCER_EPOCH`.
-fn compatible_code(error: ErrorCode, version: i16, fenced_version: i16) -> i16 {
+fn error_code_for_version(error: ErrorCode, version: i16, fenced_version: i16) -> i16 {
     let is_known = version >= fenced_version || error != ErrorCode::ProducerFenced;
     let error = if is_known { error } else { ErrorCode::InvalidProducerEpoch };
     error.code()

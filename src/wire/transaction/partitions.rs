@@ -12,7 +12,7 @@ use kafka_protocol::messages::add_partitions_to_txn_response::{
 use kafka_protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
 
 use super::client::{PRODUCER_FENCED_VERSION, to_wire_id};
-use super::{compatible_code, error_from_code, str_bytes};
+use super::{error_code_for_version, error_from_code, str_bytes};
 use crate::error_code::ErrorCode;
 use crate::topic::TopicName;
 use crate::transaction::{AddPartitions, ProducerKey, TopicPartitions};
@@ -234,7 +234,7 @@ impl AddPartitionsReply {
         for (partition, result) in partitions.zip(results) {
             let error = result.err().unwrap_or(ErrorCode::None);
             partition.partition_error_code =
-                compatible_code(error, self.version, PRODUCER_FENCED_VERSION);
+                error_code_for_version(error, self.version, PRODUCER_FENCED_VERSION);
         }
     }
 

@@ -9,7 +9,7 @@ use alloc::format;
 /// Kafka's limits on array elements, tagged fields per section, and string length in bytes.
 const MAX_ELEMENTS: usize = 1_000_000;
 const MAX_TAGGED_FIELDS: usize = 10_000;
-const MAX_STRING: usize = 32_767;
+const MAX_STRING_BYTES: usize = 32_767;
 
 /// Validates a header or body, starting at the cursor. Returns whether `kafka-protocol` decodes the
 /// bytes as Kafka does, provided that all strings are UTF-8, which is not checked here.
@@ -18,7 +18,7 @@ const MAX_STRING: usize = 32_767;
 pub(super) fn check(cursor: &mut Cursor<'_>, layout: &Layout) -> Result<CheckResult, WireError> {
     let tag_budget = UnknownTagBudget::for_length(cursor.remaining());
     let mut checker = Checker { cursor, layout, tag_budget, is_canonical: true, elements: 0 };
-    checker.structure(layout.name, layout.fields)?;
+    checker.check_struct(layout.name, layout.fields)?;
     Ok(CheckResult { is_canonical: checker.is_canonical, elements: checker.elements })
 }
 
@@ -34,8 +34,8 @@ pub(super) struct CheckResult {
 /// Limits how many tagged fields sections may have their unknown fields decoded.
 ///
 /// `kafka-protocol` stores the unknown fields of each section in a map, whose first node takes 408
-/// bytes. Each further field of the section stays within the amplification bound for its own
-/// encoded size.
+/// bytes. Each further field of the section stays within `MAX_AMPLIFICATION`, the bound on
+/// allocated bytes per encoded byte.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct UnknownTagBudget {
     sections_left: usize,
@@ -71,30 +71,34 @@ struct Checker<'c, 'a> {
 }
 
 impl Checker<'_, '_> {
-    fn structure(&mut self, name: &'static str, fields: &'static [Field]) -> Result<(), WireError> {
+    fn check_struct(
+        &mut self,
+        name: &'static str,
+        fields: &'static [Field],
+    ) -> Result<(), WireError> {
         let Layout { version, codec_version, .. } = *self.layout;
         for field in fields {
             let is_untagged = field.is_untagged(version);
             if is_untagged {
-                self.value(field)?;
+                self.check_field(field)?;
             }
             if version != codec_version {
                 self.is_canonical &= is_untagged == field.is_untagged(codec_version);
             }
         }
         if self.cursor.is_flexible() {
-            self.tagged_fields(name, fields)?;
+            self.check_tagged_fields(name, fields)?;
         }
         Ok(())
     }
 
-    fn value(&mut self, field: &'static Field) -> Result<(), WireError> {
-        self.kind(field.name, &field.kind, field.is_nullable(self.layout.version))
+    fn check_field(&mut self, field: &'static Field) -> Result<(), WireError> {
+        self.check_value(field.name, &field.kind, field.is_nullable(self.layout.version))
     }
 
     /// Validates a value of this kind. The recursion depth is bounded by the nesting of the schema,
     /// which is a few levels.
-    fn kind(
+    fn check_value(
         &mut self,
         name: &'static str,
         kind: &'static FieldKind,
@@ -104,18 +108,18 @@ impl Checker<'_, '_> {
         match kind {
             FieldKind::Fixed(size) => self.cursor.take(name, *size).map(drop),
             FieldKind::Boolean => self.cursor.take(name, 1).map(drop),
-            FieldKind::Struct(fields) => self.structure(name, fields),
+            FieldKind::Struct(fields) => self.check_struct(name, fields),
             FieldKind::Option(fields) => match self.cursor.int8(name)? {
                 -1 => Ok(()),
                 presence_byte => {
                     self.is_canonical &= presence_byte == 1;
-                    if presence_byte < 0 { Ok(()) } else { self.structure(name, fields) }
+                    if presence_byte < 0 { Ok(()) } else { self.check_struct(name, fields) }
                 }
             },
             FieldKind::String | FieldKind::ShortString => {
                 let length = self.cursor.string_length(name, kind)?;
                 let length = self.check_length(name, offset, length, is_nullable)?;
-                if length > MAX_STRING {
+                if length > MAX_STRING_BYTES {
                     return Err(WireError::TextTooLong { field: name, offset, length });
                 }
                 self.cursor.take(name, length).map(drop)
@@ -128,12 +132,12 @@ impl Checker<'_, '_> {
             FieldKind::Array(element) => {
                 let count = self.cursor.length(name)?;
                 let count = self.check_length(name, offset, count, is_nullable)?;
-                self.elements(name, offset, count, element)
+                self.check_elements(name, offset, count, element)
             }
         }
     }
 
-    fn elements(
+    fn check_elements(
         &mut self,
         name: &'static str,
         offset: usize,
@@ -165,7 +169,7 @@ impl Checker<'_, '_> {
             return self.cursor.take(name, count * size).map(drop);
         }
         for _ in 0..count {
-            self.kind(name, element, false)?;
+            self.check_value(name, element, false)?;
         }
         Ok(())
     }
@@ -189,18 +193,18 @@ impl Checker<'_, '_> {
         }
     }
 
-    fn malformed(&self, field: &'static str, offset: usize, what: &str) -> WireError {
+    fn malformed(&self, field: &'static str, offset: usize, problem: &str) -> WireError {
         let Layout { api_key, version, .. } = *self.layout;
         WireError::Malformed {
             api_key,
             version,
-            reason: format!("{field} at byte {offset} {what}"),
+            reason: format!("{field} at byte {offset} {problem}"),
         }
     }
 
     /// Validates a tagged fields section. Tags may come in any order, and the declared size of a
     /// known field is ignored.
-    fn tagged_fields(
+    fn check_tagged_fields(
         &mut self,
         name: &'static str,
         fields: &'static [Field],
@@ -214,7 +218,7 @@ impl Checker<'_, '_> {
                 if !field.exists(self.layout.version) {
                     return Err(self.malformed(field.name, offset, "is of a later version"));
                 }
-                self.value(field)?;
+                self.check_field(field)?;
             } else {
                 self.cursor.take(name, to_usize(size))?;
                 self.is_canonical &= tag < FIRST_PRIVATE_TAG;

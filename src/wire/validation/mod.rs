@@ -52,13 +52,13 @@ pub fn supported_response_versions(api_key: i16) -> Option<RangeInclusive<i16>> 
 /// A message that has been validated against its schema.
 #[derive(Debug)]
 pub(super) struct CheckedMessage {
-    header: CheckedPart,
-    body: CheckedPart,
+    header: CheckedHeaderOrBody,
+    body: CheckedHeaderOrBody,
 }
 
 /// The header or the body of a validated message.
 #[derive(Debug)]
-struct CheckedPart {
+struct CheckedHeaderOrBody {
     layout: Layout,
     range: Range<usize>,
     /// Whether `kafka-protocol` reads these bytes as Kafka does, if all strings are UTF-8.
@@ -72,9 +72,9 @@ impl CheckedMessage {
         self.header.elements + self.body.elements
     }
 
-    /// Decodes `message`, which must be the bytes that were validated. `header` and `body` decode
-    /// their part at the version passed to them. The result shares the message's buffer, unless a
-    /// part had to be re-encoded.
+    /// Decodes `message`, which must be the bytes that were validated. The closures `header` and
+    /// `body` decode at the version passed to them. The result shares the message's buffer, unless
+    /// the header or body had to be re-encoded.
     pub(super) fn decode<H, B, E: Display, F: Display>(
         &self,
         message: &Bytes,
@@ -95,7 +95,7 @@ pub(super) fn check_request(
     version: i16,
 ) -> Result<CheckedMessage, WireError> {
     let message = find_schema(REQUESTS, api_key, version)?;
-    check_parts(bytes, message.request_header(version), message.body(version))
+    check_header_and_body(bytes, message.request_header(version), message.body(version))
 }
 
 /// Like [`check_request`], for streams groups. The body is always re-encoded before it is decoded,
@@ -106,7 +106,8 @@ pub(super) fn check_streams_request(
     version: i16,
 ) -> Result<CheckedMessage, WireError> {
     let message = find_schema(messages::streams::REQUESTS, api_key, version)?;
-    let mut checked = check_parts(bytes, message.request_header(version), message.body(version))?;
+    let mut checked =
+        check_header_and_body(bytes, message.request_header(version), message.body(version))?;
     checked.body.is_canonical = false;
     Ok(checked)
 }
@@ -118,7 +119,7 @@ pub(super) fn check_response(
     version: i16,
 ) -> Result<CheckedMessage, WireError> {
     let message = find_schema(RESPONSES, api_key, version)?;
-    check_parts(bytes, message.response_header(version), message.body(version))
+    check_header_and_body(bytes, message.response_header(version), message.body(version))
 }
 
 /// Like [`check_response`], but also covers the APIs that only a broker sends to the controller.
@@ -132,7 +133,7 @@ pub(super) fn check_controller_response(
         return check_response(bytes, api_key, version);
     }
     let message = find_schema(messages::controller::RESPONSES, api_key, version)?;
-    check_parts(bytes, message.response_header(version), message.body(version))
+    check_header_and_body(bytes, message.response_header(version), message.body(version))
 }
 
 /// Appends the body of a request to `out`. `encode` appends the `kafka-protocol` encoding at the
@@ -171,7 +172,7 @@ fn encode_body<E: Display>(
     let layout = message.body(version);
     let start = out.len();
     encode(out, layout.codec_version).map_err(malformed(message.api_key, version))?;
-    if message.has_extra_fields() {
+    if message.has_private_tag_fields() {
         let body = out.split_off(start);
         out.extend(translate::from_codec(&body, &layout)?);
     }
@@ -198,20 +199,25 @@ fn find_schema(
 }
 
 /// Validates the header and the body. Trailing bytes after the body are ignored.
-fn check_parts(bytes: &[u8], header: Layout, body: Layout) -> Result<CheckedMessage, WireError> {
-    let header = CheckedPart::check(bytes, 0, header)?;
-    let body = CheckedPart::check(bytes, header.range.end, body)?;
+fn check_header_and_body(
+    bytes: &[u8],
+    header: Layout,
+    body: Layout,
+) -> Result<CheckedMessage, WireError> {
+    let header = CheckedHeaderOrBody::check(bytes, 0, header)?;
+    let body = CheckedHeaderOrBody::check(bytes, header.range.end, body)?;
     Ok(CheckedMessage { header, body })
 }
 
-impl CheckedPart {
+impl CheckedHeaderOrBody {
     fn check(bytes: &[u8], start: usize, layout: Layout) -> Result<Self, WireError> {
         let mut cursor = Cursor::new(bytes, start, layout.is_flexible);
         let CheckResult { is_canonical, elements } = check(&mut cursor, &layout)?;
         Ok(Self { layout, range: start..cursor.offset(), is_canonical, elements })
     }
 
-    /// Decodes this part of `message`, which starts at `rest`, and advances `rest` past it.
+    /// Decodes this header or body of `message`, which starts at `rest`, and advances `rest` past
+    /// it.
     fn decode<T, E: Display>(
         &self,
         message: &Bytes,
@@ -225,9 +231,9 @@ impl CheckedPart {
             debug_assert_eq!(rest.len(), message.len() - self.range.end, "read to the end");
             return Ok(decoded);
         }
-        // A canonical part gets here only if a string is not UTF-8.
-        let part = message.get(self.range.clone()).unwrap_or_default();
-        let mut reencoded = Bytes::from(translate::to_codec(part, &self.layout)?);
+        // Canonical bytes get here only if a string is not UTF-8.
+        let bytes = message.get(self.range.clone()).unwrap_or_default();
+        let mut reencoded = Bytes::from(translate::to_codec(bytes, &self.layout)?);
         *rest = message.slice(self.range.end..);
         decode(&mut reencoded, codec_version).map_err(malformed(api_key, version))
     }

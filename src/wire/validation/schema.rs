@@ -1,6 +1,6 @@
 //! Message schemas: the fields of a message at each version.
 
-use crate::wire::fields::ExtraField;
+use crate::wire::fields::PrivateTagField;
 use crate::wire::streams::StreamsApi;
 use core::ops::RangeInclusive;
 use kafka_protocol::messages::ApiVersionsRequest;
@@ -13,7 +13,7 @@ pub(super) struct Message {
     /// The versions that Kafka 4.4.0 serves.
     pub(super) first_version: i16,
     pub(super) last_version: i16,
-    /// The last version that the message's type in `kafka-protocol` reads and writes.
+    /// The last version that the codec (the message's type in `kafka-protocol`) reads and writes.
     pub(super) last_codec_version: i16,
     /// The first version with compact lengths and tagged fields (KIP-482).
     pub(super) flexible_from: i16,
@@ -62,8 +62,9 @@ impl Message {
     }
 
     /// Whether the message has fields that its type in `kafka-protocol` lacks.
-    pub(super) fn has_extra_fields(&self) -> bool {
-        self.last_version > self.last_codec_version && self.fields.iter().any(Field::has_extra)
+    pub(super) fn has_private_tag_fields(&self) -> bool {
+        self.last_version > self.last_codec_version
+            && self.fields.iter().any(Field::has_private_tag)
     }
 
     /// The layout of the body.
@@ -127,8 +128,9 @@ pub(super) struct Field {
     until: i16,
     nullable_since: i16,
     tag: Option<u32>,
-    /// The private tag of the field, if the `kafka-protocol` type lacks the field.
-    pub(super) extra: Option<&'static ExtraField>,
+    /// If the `kafka-protocol` type lacks the field: the tag, unused by Kafka, under which the
+    /// field is stored in `unknown_tagged_fields`.
+    pub(super) private_tag: Option<&'static PrivateTagField>,
 }
 
 impl Field {
@@ -141,7 +143,7 @@ impl Field {
             until: i16::MAX,
             nullable_since: NEVER,
             tag: None,
-            extra: None,
+            private_tag: None,
         }
     }
 
@@ -170,9 +172,10 @@ impl Field {
         Self { nullable_since: version, ..self }
     }
 
-    /// Marks a field that the `kafka-protocol` type lacks.
-    pub(super) const fn extra(self, extra: &'static ExtraField) -> Self {
-        Self { extra: Some(extra), ..self }
+    /// Marks a field that the `kafka-protocol` type lacks, and sets the tag that it is stored
+    /// under.
+    pub(super) const fn private_tag(self, private_tag: &'static PrivateTagField) -> Self {
+        Self { private_tag: Some(private_tag), ..self }
     }
 
     /// Whether the field is present and untagged at this version.
@@ -184,8 +187,8 @@ impl Field {
         version >= self.nullable_since
     }
 
-    fn has_extra(&self) -> bool {
-        self.extra.is_some() || self.kind.fields().iter().any(Self::has_extra)
+    fn has_private_tag(&self) -> bool {
+        self.private_tag.is_some() || self.kind.fields().iter().any(Self::has_private_tag)
     }
 
     /// Whether the field exists at this version, untagged or tagged.

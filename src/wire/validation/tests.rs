@@ -11,7 +11,8 @@ use alloc::{format, vec};
 use bytes::Bytes;
 use kafka_protocol::messages::ApiKey;
 
-/// The per-message allowance in addition to [`MAX_AMPLIFICATION`].
+/// The bytes that decoding a message may allocate in addition to [`MAX_AMPLIFICATION`] per input
+/// byte.
 const FIXED_ALLOWANCE: u64 = 16 * 1024;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -27,15 +28,15 @@ struct MessageBuilder {
     bytes: Vec<u8>,
     /// The index of the next array, in schema order.
     next_array: usize,
-    target: Option<(usize, Fill)>,
+    target: Option<(usize, ArrayContents)>,
 }
 
 #[derive(Clone, Copy)]
-enum Fill {
+enum ArrayContents {
     /// This many elements.
     Elements(usize),
     /// This many elements, each with an unknown tagged field if it is a flexible struct.
-    Tagged(usize),
+    ElementsWithUnknownTag(usize),
     /// This declared count, without any elements.
     DeclaredCount(u32),
 }
@@ -57,7 +58,7 @@ impl MessageBuilder {
         direction: Direction,
         message: &'static Message,
         version: i16,
-        target: Option<(usize, Fill)>,
+        target: Option<(usize, ArrayContents)>,
     ) -> Vec<u8> {
         let mut builder = Self {
             version,
@@ -139,14 +140,14 @@ impl MessageBuilder {
         let inner = index + 1..index + 1 + array_count_in(element);
         self.next_array += 1;
         match self.target {
-            Some((target, Fill::Elements(count))) if target == index => {
+            Some((target, ArrayContents::Elements(count))) if target == index => {
                 self.count(u32::try_from(count).unwrap());
                 for _ in 0..count {
                     self.next_array = inner.start;
                     self.value(element);
                 }
             }
-            Some((target, Fill::Tagged(count))) if target == index => {
+            Some((target, ArrayContents::ElementsWithUnknownTag(count))) if target == index => {
                 self.count(u32::try_from(count).unwrap());
                 for _ in 0..count {
                     self.next_array = inner.start;
@@ -157,7 +158,9 @@ impl MessageBuilder {
                     }
                 }
             }
-            Some((target, Fill::DeclaredCount(count))) if target == index => self.count(count),
+            Some((target, ArrayContents::DeclaredCount(count))) if target == index => {
+                self.count(count);
+            }
             Some((target, _)) if inner.contains(&target) => {
                 self.count(1);
                 self.value(element);
@@ -230,11 +233,11 @@ fn schemas_are_sorted_by_api_key() {
 #[test]
 fn minimal_elements_decode_within_the_amplification_bound() {
     let mut arrays_filled = 0;
-    let mut worst = 0;
+    let mut worst_amplification = 0;
     for_each_message(|direction, message, version| {
         for index in 0..array_count(message.fields) {
-            let fill = Some((index, Fill::Elements(2_000)));
-            let bytes = MessageBuilder::message(direction, message, version, fill);
+            let contents = Some((index, ArrayContents::Elements(2_000)));
+            let bytes = MessageBuilder::message(direction, message, version, contents);
             let length = u64::try_from(bytes.len()).unwrap();
             if length < 2_000 {
                 continue; // this version lacks the array
@@ -247,12 +250,15 @@ fn minimal_elements_decode_within_the_amplification_bound() {
             decoded.unwrap_or_else(|error| panic!("{context}: {error}"));
             let bound = length * u64::try_from(MAX_AMPLIFICATION).unwrap() + FIXED_ALLOWANCE;
             assert!(memory.bytes_max <= bound, "{context}: {memory:?} for {length} bytes");
-            worst = worst.max(memory.bytes_max / length);
+            worst_amplification = worst_amplification.max(memory.bytes_max / length);
             arrays_filled += 1;
         }
     });
     assert!(arrays_filled > 200, "{arrays_filled}");
-    assert!(worst >= 30, "the bound is {MAX_AMPLIFICATION}, the worst is {worst}");
+    assert!(
+        worst_amplification >= 30,
+        "the bound is {MAX_AMPLIFICATION}, the worst is {worst_amplification}"
+    );
 }
 
 #[test]
@@ -263,13 +269,13 @@ fn oversized_counts_are_rejected_without_allocating() {
                 direction,
                 message,
                 version,
-                Some((index, Fill::Elements(1))),
+                Some((index, ArrayContents::Elements(1))),
             );
             let empty = MessageBuilder::message(
                 direction,
                 message,
                 version,
-                Some((index, Fill::Elements(0))),
+                Some((index, ArrayContents::Elements(0))),
             );
             if one_element == empty {
                 continue; // this version lacks the array
@@ -278,8 +284,9 @@ fn oversized_counts_are_rejected_without_allocating() {
             let element = one_element.len() - empty.len();
             let too_many = u32::try_from(empty.len() / element + 1).unwrap();
             for declared in [too_many, 1 << 20, i32::MAX.cast_unsigned()] {
-                let fill = Some((index, Fill::DeclaredCount(declared)));
-                let bytes = Bytes::from(MessageBuilder::message(direction, message, version, fill));
+                let contents = Some((index, ArrayContents::DeclaredCount(declared)));
+                let bytes =
+                    Bytes::from(MessageBuilder::message(direction, message, version, contents));
                 let mut result = Ok(());
                 let memory = allocation_counter::measure(|| {
                     result = check(direction, &bytes, message, version);
@@ -304,8 +311,8 @@ fn oversized_counts_are_rejected_without_allocating() {
 fn unknown_tagged_fields_decode_within_the_amplification_bound() {
     for_each_message(|direction, message, version| {
         for index in 0..array_count(message.fields) {
-            let fill = Some((index, Fill::Tagged(2_000)));
-            let bytes = MessageBuilder::message(direction, message, version, fill);
+            let contents = Some((index, ArrayContents::ElementsWithUnknownTag(2_000)));
+            let bytes = MessageBuilder::message(direction, message, version, contents);
             let bound = bytes.len() * MAX_AMPLIFICATION + usize::try_from(FIXED_ALLOWANCE).unwrap();
             let mut decoded = Ok(());
             let memory = allocation_counter::measure(|| {
@@ -325,7 +332,7 @@ fn more_than_ten_thousand_tagged_fields_in_a_section_are_rejected() {
             return;
         }
         // The section of tagged fields of the body comes last.
-        let tags = |count: u16| {
+        let with_unknown_tags = |count: u16| {
             let mut bytes = MessageBuilder::message(direction, message, version, None);
             assert_eq!(bytes.pop(), Some(0));
             let varint =
@@ -337,14 +344,14 @@ fn more_than_ten_thousand_tagged_fields_in_a_section_are_rejected() {
             }
             bytes
         };
-        let many = tags(10_000);
-        let bound = many.len() * MAX_AMPLIFICATION + usize::try_from(FIXED_ALLOWANCE).unwrap();
+        let at_limit = with_unknown_tags(10_000);
+        let bound = at_limit.len() * MAX_AMPLIFICATION + usize::try_from(FIXED_ALLOWANCE).unwrap();
         let mut decoded = Ok(());
         let memory =
-            allocation_counter::measure(|| decoded = decode(direction, many, message, version));
+            allocation_counter::measure(|| decoded = decode(direction, at_limit, message, version));
         assert_eq!(decoded, Ok(()));
         assert!(memory.bytes_max <= u64::try_from(bound).unwrap(), "{memory:?}");
-        let result = decode(direction, tags(10_001), message, version);
+        let result = decode(direction, with_unknown_tags(10_001), message, version);
         assert!(
             matches!(result, Err(WireError::TooManyUnknownTags { limit: 10_000, .. })),
             "{result:?}"
@@ -355,8 +362,12 @@ fn more_than_ten_thousand_tagged_fields_in_a_section_are_rejected() {
 #[test]
 fn validation_allocates_nothing() {
     for_each_message(|direction, message, version| {
-        let bytes =
-            MessageBuilder::message(direction, message, version, Some((0, Fill::Elements(100))));
+        let bytes = MessageBuilder::message(
+            direction,
+            message,
+            version,
+            Some((0, ArrayContents::Elements(100))),
+        );
         let memory = allocation_counter::measure(|| {
             check(direction, &bytes, message, version).unwrap();
         });

@@ -1,11 +1,12 @@
-//! Translates between Kafka's wire format and the encoding that `kafka-protocol` accepts.
+//! Translates between Kafka's wire format and the encoding that the codec (the `kafka-protocol`
+//! crate) accepts.
 
 use super::check::{UnknownTagBudget, tag_count, to_usize};
 use super::cursor::Cursor;
 use super::schema::{Field, FieldKind, Layout, find_tagged_field};
 use super::utf8;
 use crate::wire::WireError;
-use crate::wire::fields::{ExtraField, FIRST_PRIVATE_TAG};
+use crate::wire::fields::{FIRST_PRIVATE_TAG, PrivateTagField};
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
 use core::mem::{replace, take};
@@ -33,24 +34,24 @@ pub(super) fn from_codec(bytes: &[u8], layout: &Layout) -> Result<Vec<u8>, WireE
 fn translate(
     bytes: &[u8],
     layout: &Layout,
-    from: i16,
-    to: i16,
+    from_version: i16,
+    to_version: i16,
     tag_budget: UnknownTagBudget,
 ) -> Result<Vec<u8>, WireError> {
     let cursor = Cursor::new(bytes, 0, layout.is_flexible);
     let out = Vec::with_capacity(bytes.len());
-    let mut translator = Translator { cursor, from, to, tag_budget, out };
-    translator.structure(layout.name, layout.fields)?;
+    let mut translator = Translator { cursor, from_version, to_version, tag_budget, out };
+    translator.translate_struct(layout.name, layout.fields)?;
     Ok(translator.out)
 }
 
 /// The maximum length of a string with an `i16` length prefix.
-const MAX_SHORT_STRING: usize = 32_767;
+const MAX_SHORT_STRING_BYTES: usize = 32_767;
 
 struct Translator<'a> {
     cursor: Cursor<'a>,
-    from: i16,
-    to: i16,
+    from_version: i16,
+    to_version: i16,
     tag_budget: UnknownTagBudget,
     out: Vec<u8>,
 }
@@ -60,23 +61,27 @@ struct Translator<'a> {
 struct Insertion {
     position: usize,
     kind: &'static FieldKind,
-    extra: &'static ExtraField,
+    private_tag: &'static PrivateTagField,
 }
 
 impl<'a> Translator<'a> {
-    fn structure(&mut self, name: &'static str, fields: &'static [Field]) -> Result<(), WireError> {
-        let mut moved = Vec::new();
+    fn translate_struct(
+        &mut self,
+        name: &'static str,
+        fields: &'static [Field],
+    ) -> Result<(), WireError> {
+        let mut newly_tagged = Vec::new();
         let mut insertions = Vec::new();
         for field in fields {
-            match (field.is_untagged(self.from), field.is_untagged(self.to)) {
-                (true, true) => self.value(field)?,
-                (true, false) => moved.extend(self.move_to_tag(field)?),
-                (false, true) => match field.extra {
-                    Some(extra) => {
+            match (field.is_untagged(self.from_version), field.is_untagged(self.to_version)) {
+                (true, true) => self.translate_field(field)?,
+                (true, false) => newly_tagged.extend(self.move_to_tag(field)?),
+                (false, true) => match field.private_tag {
+                    Some(private_tag) => {
                         insertions.push(Insertion {
                             position: self.out.len(),
                             kind: &field.kind,
-                            extra,
+                            private_tag,
                         });
                     }
                     // A topic name that the input version replaces with a topic id.
@@ -86,25 +91,29 @@ impl<'a> Translator<'a> {
             }
         }
         if self.cursor.is_flexible() {
-            self.tagged_fields(name, fields, moved, &insertions)?;
+            self.translate_tagged_fields(name, fields, newly_tagged, &insertions)?;
         }
         Ok(())
     }
 
-    fn value(&mut self, field: &'static Field) -> Result<(), WireError> {
-        self.kind(field.name, &field.kind)
+    fn translate_field(&mut self, field: &'static Field) -> Result<(), WireError> {
+        self.translate_value(field.name, &field.kind)
     }
 
-    fn kind(&mut self, name: &'static str, kind: &'static FieldKind) -> Result<(), WireError> {
+    fn translate_value(
+        &mut self,
+        name: &'static str,
+        kind: &'static FieldKind,
+    ) -> Result<(), WireError> {
         match kind {
             FieldKind::Fixed(size) => self.out.extend(self.cursor.take(name, *size)?),
             FieldKind::Boolean => self.out.push((self.cursor.take(name, 1)? != [0]).into()),
-            FieldKind::Struct(fields) => self.structure(name, fields)?,
+            FieldKind::Struct(fields) => self.translate_struct(name, fields)?,
             FieldKind::Option(fields) => {
                 let is_null = self.cursor.int8(name)? < 0;
                 self.out.push(if is_null { u8::MAX } else { 1 });
                 if !is_null {
-                    self.structure(name, fields)?;
+                    self.translate_struct(name, fields)?;
                 }
             }
             FieldKind::String | FieldKind::ShortString => {
@@ -112,7 +121,8 @@ impl<'a> Translator<'a> {
                 let string = self.string(name, kind)?;
                 let length = string.as_deref().map(str::len);
                 let is_short = !self.cursor.is_flexible() || matches!(kind, FieldKind::ShortString);
-                if let Some(length) = length.filter(|length| is_short && *length > MAX_SHORT_STRING)
+                if let Some(length) =
+                    length.filter(|length| is_short && *length > MAX_SHORT_STRING_BYTES)
                 {
                     return Err(WireError::TextTooLong { field: name, offset, length });
                 }
@@ -128,7 +138,7 @@ impl<'a> Translator<'a> {
                 let count = usize::try_from(self.cursor.length(name)?).ok();
                 self.put_length(kind, count);
                 for _ in 0..count.unwrap_or(0) {
-                    self.kind(name, element)?;
+                    self.translate_value(name, element)?;
                 }
             }
         }
@@ -145,22 +155,26 @@ impl<'a> Translator<'a> {
         Ok(string.map(utf8::decode_lossy))
     }
 
-    /// Converts an untagged field to its private tagged field; `None` if it has its default value.
-    /// A string is stored without its length prefix. Storing a short string could exceed the
-    /// amplification bound, so each string counts against the budget for unknown tagged fields.
+    /// Converts an untagged field that `kafka-protocol` lacks to a tagged field with a private tag;
+    /// `None` if it has its default value. A string is stored without its length prefix. Storing a
+    /// short string could exceed `MAX_AMPLIFICATION`, the bound on allocated bytes per input byte,
+    /// so each string counts against the budget for unknown tagged fields.
     fn move_to_tag(&mut self, field: &'static Field) -> Result<Option<(u32, Vec<u8>)>, WireError> {
         let value = if let FieldKind::String = field.kind {
             let string =
                 self.string(field.name, &field.kind)?.filter(|_| self.tag_budget.try_acquire());
             string.map(|string| string.into_owned().into_bytes())
         } else {
-            let value = self.capture(|this| this.value(field))?;
-            field.extra.is_some_and(|extra| value != extra.default).then_some(value)
+            let value = self.capture(|this| this.translate_field(field))?;
+            field
+                .private_tag
+                .is_some_and(|private_tag| value != private_tag.default)
+                .then_some(value)
         };
-        Ok(field.extra.zip(value).map(|(extra, value)| (extra.tag, value)))
+        Ok(field.private_tag.zip(value).map(|(private_tag, value)| (private_tag.tag, value)))
     }
 
-    fn tagged_fields(
+    fn translate_tagged_fields(
         &mut self,
         name: &'static str,
         fields: &'static [Field],
@@ -172,19 +186,20 @@ impl<'a> Translator<'a> {
             let tag = self.cursor.varint(name)?;
             let size = self.cursor.varint(name)?;
             if let Some(field) = find_tagged_field(fields, tag) {
-                tagged.push((tag, self.capture(|this| this.value(field))?));
+                tagged.push((tag, self.capture(|this| this.translate_field(field))?));
             } else {
                 unknown.push((tag, self.cursor.take(name, to_usize(size))?));
             }
         }
         // Insert the fields in reverse order, since each insertion shifts the bytes after it.
-        for Insertion { position, kind, extra } in insertions.iter().rev() {
-            let value = unknown.iter().find(|(tag, _)| *tag == extra.tag).map(|(_, value)| *value);
+        for Insertion { position, kind, private_tag } in insertions.iter().rev() {
+            let value =
+                unknown.iter().find(|(tag, _)| *tag == private_tag.tag).map(|(_, value)| *value);
             let value = self.capture(|this| {
                 if let (FieldKind::String, Some(string)) = (kind, value) {
                     this.put_length(kind, Some(string.len()));
                 }
-                this.out.extend(value.unwrap_or(extra.default));
+                this.out.extend(value.unwrap_or(private_tag.default));
                 Ok(())
             })?;
             self.out.splice(position..position, value);

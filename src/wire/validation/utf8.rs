@@ -18,10 +18,10 @@ pub(super) fn decode_lossy(bytes: &[u8]) -> Cow<'_, str> {
     let mut error = Some(malformed);
     let mut rest = bytes;
     while let Some(malformed) = error {
-        let (valid, bad) = rest.split_at(malformed.valid_up_to());
+        let (valid, invalid) = rest.split_at(malformed.valid_up_to());
         string.push_str(core::str::from_utf8(valid).unwrap_or_default());
         string.push(REPLACEMENT_CHARACTER);
-        rest = bad.get(malformed_length(bad)..).unwrap_or_default();
+        rest = invalid.get(malformed_length(invalid)..).unwrap_or_default();
         error = core::str::from_utf8(rest).err();
     }
     string.push_str(core::str::from_utf8(rest).unwrap_or_default());

@@ -1,5 +1,5 @@
-//! A group shard with a topology description plugin. The test advances the log, the plugin calls
-//! and the leadership one step at a time.
+//! A group coordinator shard with a streams topology description plugin. The test advances the log,
+//! the plugin calls and the leadership one step at a time.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use bytes::Bytes;
@@ -23,9 +23,9 @@ use crate::replica::{NOW, Replica};
 
 pub(super) const GROUP: &str = "words";
 /// The epoch of the group's topology.
-pub(super) const EPOCH: i32 = 3;
+pub(super) const TOPOLOGY_EPOCH: i32 = 3;
 /// The stored topology epoch if no description is stored.
-pub(super) const NONE: i32 = -1;
+pub(super) const NOT_STORED: i32 = -1;
 /// The stored topology epoch while the plugin may or may not hold a description.
 pub(super) const UNCERTAIN: i32 = -2;
 
@@ -41,11 +41,11 @@ pub(super) struct Host {
     /// Plugin calls of this shard that have not taken effect yet.
     pub(super) calls: VecDeque<PluginCall>,
     /// Plugin calls that have taken effect, and whose results are not reported yet.
-    applied: VecDeque<(PluginCall, Ending)>,
+    executed_calls: VecDeque<(PluginCall, Ending)>,
     /// Abandoned plugin calls: no shard waits for them, but they may still take effect.
-    pub(super) zombies: Vec<PluginCall>,
+    pub(super) abandoned_calls: Vec<PluginCall>,
     /// The requests that have no response yet.
-    pub(super) pending: BTreeSet<RequestId>,
+    pub(super) pending_requests: BTreeSet<RequestId>,
     responses: BTreeMap<RequestId, GroupResponse>,
     next_request: u64,
     leader_epoch: i32,
@@ -68,9 +68,9 @@ impl Host {
             shard: shard(0),
             plugin: InMemoryPlugin::new(0),
             calls: VecDeque::new(),
-            applied: VecDeque::new(),
-            zombies: Vec::new(),
-            pending: BTreeSet::new(),
+            executed_calls: VecDeque::new(),
+            abandoned_calls: Vec::new(),
+            pending_requests: BTreeSet::new(),
             responses: BTreeMap::new(),
             next_request: 0,
             leader_epoch: 0,
@@ -88,7 +88,7 @@ impl Host {
         call(&mut self.shard, env);
         while let Some(output) = self.shard.poll(log, env, |batch| disk.store(batch)) {
             let GroupOutput::Respond { request, response } = output else { panic!("{output:?}") };
-            assert!(self.pending.remove(&request), "a second response: {response:?}");
+            assert!(self.pending_requests.remove(&request), "a second response: {response:?}");
             self.responses.insert(request, response);
         }
         while let Some(call) = self.shard.poll_plugin_call() {
@@ -96,12 +96,12 @@ impl Host {
                 assert_eq!(
                     self.stored_epochs()[0],
                     Some(UNCERTAIN),
-                    "{call:?} without its barrier"
+                    "{call:?} before the uncertain epoch is committed"
                 );
             }
             self.calls.push_back(call);
         }
-        self.check();
+        self.check_invariants();
     }
 
     /// Returns each stored topology epoch that a new leader may load: the one in the committed log,
@@ -126,23 +126,25 @@ impl Host {
     }
 
     /// Asserts that no description is lost or leaked, whichever log prefix survives a failover.
-    pub(super) fn check(&self) {
+    pub(super) fn check_invariants(&self) {
         let plugin_epoch = self.plugin.epoch(GROUP).map(TopologyEpoch::get);
         for stored in self.stored_epochs() {
             match stored {
                 Some(UNCERTAIN) => {}
-                None | Some(NONE) => assert_eq!(plugin_epoch, None, "a description is leaked"),
+                None | Some(NOT_STORED) => {
+                    assert_eq!(plugin_epoch, None, "a description is leaked");
+                }
                 Some(_) => assert_eq!(plugin_epoch, stored, "a description is lost"),
             }
         }
     }
 
     /// Commits one batch, if there is one.
-    pub(super) fn commit(&mut self) -> bool {
+    pub(super) fn commit_next_batch(&mut self) -> bool {
         let Replica { log, disk } = &mut self.replica;
-        let mut ends = disk.read().map(|batch| batch.header().last_offset() + 1);
-        let Some(end) = ends.find(|&end| end > log.high_watermark()) else { return false };
-        drop(ends);
+        let mut end_offsets = disk.read().map(|batch| batch.header().last_offset() + 1);
+        let Some(end) = end_offsets.find(|&end| end > log.high_watermark()) else { return false };
+        drop(end_offsets);
         log.advance_high_watermark(end);
         self.with_shard(|_, _| {});
         true
@@ -154,61 +156,63 @@ impl Host {
             PluginCall::Delete(call) => self.plugin.delete(call),
             PluginCall::Get(_) => true,
         };
-        self.check();
+        self.check_invariants();
         if is_done { Ending::Done } else { Ending::Failed(None) }
     }
 
     /// Executes the next plugin call, if there is one.
-    pub(super) fn apply(&mut self) -> bool {
+    pub(super) fn execute_next_call(&mut self) -> bool {
         let Some(call) = self.calls.pop_front() else { return false };
-        let ending = self.execute(&call);
-        self.applied.push_back((call, ending));
+        let outcome = self.execute(&call);
+        self.executed_calls.push_back((call, outcome));
         true
     }
 
     /// Reports the result of the next executed plugin call to the shard, if there is one.
-    pub(super) fn report(&mut self) -> bool {
-        let Some((call, ending)) = self.applied.pop_front() else { return false };
-        self.complete_call(call, ending);
+    pub(super) fn report_next_result(&mut self) -> bool {
+        let Some((call, outcome)) = self.executed_calls.pop_front() else { return false };
+        self.complete_call(call, outcome);
         true
     }
 
     /// Reports the next plugin call as failed. It may still take effect later.
-    pub(super) fn fail(&mut self, ending: Ending) {
+    pub(super) fn fail_next_call(&mut self, outcome: Ending) {
         if let Some(call) = self.calls.pop_front() {
-            self.zombies.extend(match &call {
+            self.abandoned_calls.extend(match &call {
                 PluginCall::Set(call, it) => Some(PluginCall::Set(call.clone(), it.clone())),
                 PluginCall::Delete(call) => Some(PluginCall::Delete(call.clone())),
                 PluginCall::Get(_) => None,
             });
-            self.complete_call(call, ending);
+            self.complete_call(call, outcome);
         }
     }
 
-    fn complete_call(&mut self, call: PluginCall, ending: Ending) {
+    fn complete_call(&mut self, call: PluginCall, outcome: Ending) {
         match call {
-            PluginCall::Set(call, _) => self.with_shard(|it, env| it.set_ended(&call, ending, env)),
+            PluginCall::Set(call, _) => {
+                self.with_shard(|it, env| it.set_ended(&call, outcome, env));
+            }
             PluginCall::Delete(call) => {
-                self.with_shard(|it, env| it.delete_ended(&call, ending, env));
+                self.with_shard(|it, env| it.delete_ended(&call, outcome, env));
             }
             PluginCall::Get(call) => {
                 let found = self.plugin.get(call.group_id(), call.epoch()).cloned();
-                let result = if ending.is_done() { Ok(found) } else { Err("failed".into()) };
+                let result = if outcome.is_done() { Ok(found) } else { Err("failed".into()) };
                 self.with_shard(|shard, env| shard.get_ended(call, result, env));
             }
         }
     }
 
-    /// Executes the zombie calls.
-    pub(super) fn apply_zombies(&mut self) {
-        for call in core::mem::take(&mut self.zombies) {
+    /// Lets the abandoned plugin calls take effect.
+    pub(super) fn apply_abandoned_calls(&mut self) {
+        for call in core::mem::take(&mut self.abandoned_calls) {
             self.execute(&call);
         }
     }
 
     /// Runs the next commit, result report or plugin call. Returns `false` if there is none.
     pub(super) fn step(&mut self) -> bool {
-        self.commit() || self.report() || self.apply()
+        self.commit_next_batch() || self.report_next_result() || self.execute_next_call()
     }
 
     pub(super) fn run_until_idle(&mut self) {
@@ -227,7 +231,7 @@ impl Host {
     pub(super) fn resign(&mut self) {
         self.replica.log.set_leader_epoch(None);
         self.with_shard(|_, _| {});
-        assert_eq!(self.pending, BTreeSet::new());
+        assert_eq!(self.pending_requests, BTreeSet::new());
     }
 
     /// Crashes the broker. The next leader has the committed batches, or all batches if
@@ -237,9 +241,9 @@ impl Host {
         let end = if keeps_uncommitted { log.end_offset() } else { log.high_watermark() };
         self.leader_epoch += 1;
         self.replica.fail_over(end, self.leader_epoch);
-        self.zombies.extend(self.calls.drain(..));
-        self.applied.clear();
-        self.pending.clear();
+        self.abandoned_calls.extend(self.calls.drain(..));
+        self.executed_calls.clear();
+        self.pending_requests.clear();
         self.shard = shard(self.leader_epoch);
         for batch in self.replica.disk.read() {
             self.shard.replay(&batch, &mut |_, _| None).unwrap();
@@ -253,7 +257,7 @@ impl Host {
     ) -> RequestId {
         let request = RequestId(self.next_request);
         self.next_request += 1;
-        self.pending.insert(request);
+        self.pending_requests.insert(request);
         self.with_shard(|shard, env| call(shard, request, env));
         request
     }
@@ -268,7 +272,7 @@ impl Host {
     pub(super) fn heartbeat(&mut self, member_epoch: i32, version: i16) -> RequestId {
         let source_topics = vec!["lines".into()];
         let subtopology = Subtopology { id: "0".into(), source_topics, ..Subtopology::default() };
-        let topology = StreamsTopology { epoch: EPOCH, subtopologies: vec![subtopology] };
+        let topology = StreamsTopology { epoch: TOPOLOGY_EPOCH, subtopologies: vec![subtopology] };
         let heartbeat = StreamsHeartbeat {
             group_id: GROUP,
             member_id: "member",
@@ -296,9 +300,10 @@ impl Host {
         }
     }
 
-    pub(super) fn push(&mut self, description: TopologyDescription) -> RequestId {
+    /// Sends `StreamsGroupTopologyDescriptionUpdate`.
+    pub(super) fn push_description(&mut self, description: TopologyDescription) -> RequestId {
         self.request(|shard, id, env| {
-            shard.push_topology_description(id, GROUP, "member", EPOCH, description, env);
+            shard.push_topology_description(id, GROUP, "member", TOPOLOGY_EPOCH, description, env);
         })
     }
 

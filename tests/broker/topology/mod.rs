@@ -1,5 +1,6 @@
-//! Topology descriptions on the real coordinator and log. The barrier is the record that marks the
-//! stored topology epoch as uncertain before a plugin call.
+//! Streams topology descriptions on the real group coordinator and log. A push is a
+//! `StreamsGroupTopologyDescriptionUpdate` request. The barrier is the record that marks the stored
+//! topology epoch as uncertain before a plugin call.
 //!
 //! After every step the [`Host`] checks that no description is lost or leaked, in the committed log
 //! and in each longer prefix, and that the plugin is called only after the barrier is committed.
@@ -14,7 +15,7 @@ use kafka_coordination::topology::{DescriptionStatus, Ending};
 use kafka_coordination::{ErrorCode, Random, RequestId, SeededRandom};
 
 use crate::seed::seeds;
-use host::{EPOCH, GROUP, Host, NONE, UNCERTAIN, description};
+use host::{GROUP, Host, NOT_STORED, TOPOLOGY_EPOCH, UNCERTAIN, description};
 
 /// Longer than both the cleanup interval and the plugin call timeout.
 const CLEANUP_MS: i64 = 600_001;
@@ -29,14 +30,14 @@ fn group_with_member() -> Host {
 /// Returns a group whose description is stored, and whose only member has left.
 fn empty_group() -> Host {
     let mut host = group_with_member();
-    let push = host.push(description());
-    assert_eq!(code(&mut host, push), ErrorCode::None);
+    let push = host.push_description(description());
+    assert_eq!(error_code(&mut host, push), ErrorCode::None);
     host.heartbeat_response(-1, 1);
     host
 }
 
 /// The error code of the response to a push, a classic join, or the deletion of one group.
-fn code(host: &mut Host, request: RequestId) -> ErrorCode {
+fn error_code(host: &mut Host, request: RequestId) -> ErrorCode {
     match host.response(request) {
         GroupResponse::StreamsGroupTopologyDescriptionUpdate { code, .. } => code,
         GroupResponse::JoinGroup(join) => {
@@ -59,7 +60,7 @@ fn describe_topology(host: &mut Host) -> (i8, Option<TopologyDescription>) {
     }
 }
 
-fn available() -> (i8, Option<TopologyDescription>) {
+fn available_description() -> (i8, Option<TopologyDescription>) {
     (DescriptionStatus::Available.code(), Some(description()))
 }
 
@@ -69,19 +70,19 @@ fn available() -> (i8, Option<TopologyDescription>) {
 fn crash_at_every_step(start: impl Fn() -> Host, recover: impl Fn(&mut Host)) -> usize {
     let mut host = start();
     let steps = core::iter::from_fn(|| host.step().then_some(())).count();
-    for done in 0..=steps {
-        for (keeps_uncommitted, applies_zombies_first) in
+    for completed_steps in 0..=steps {
+        for (keeps_uncommitted, applies_abandoned_calls_first) in
             [(false, false), (false, true), (true, false), (true, true)]
         {
             let mut host = start();
-            (0..done).for_each(|_| assert!(host.step()));
+            (0..completed_steps).for_each(|_| assert!(host.step()));
             host.crash(keeps_uncommitted);
-            if applies_zombies_first {
-                host.apply_zombies();
+            if applies_abandoned_calls_first {
+                host.apply_abandoned_calls();
             }
             host.run_until_idle();
             recover(&mut host);
-            host.apply_zombies();
+            host.apply_abandoned_calls();
         }
     }
     steps
@@ -94,16 +95,16 @@ fn with_request(mut host: Host, begin: impl FnOnce(&mut Host) -> RequestId) -> H
 
 #[test]
 fn a_push_survives_a_crash_at_every_step() {
-    let start = || with_request(group_with_member(), |host| host.push(description()));
+    let start = || with_request(group_with_member(), |host| host.push_description(description()));
     let steps = crash_at_every_step(start, |host| {
-        let is_stored = host.stored_epochs() == [Some(EPOCH)];
+        let is_stored = host.stored_epochs() == [Some(TOPOLOGY_EPOCH)];
         assert_eq!(host.heartbeat_response(0, 1).is_description_required, !is_stored);
         if !is_stored {
             assert_eq!(describe_topology(host), (DescriptionStatus::NotStored.code(), None));
-            let push = host.push(description());
-            assert_eq!(code(host, push), ErrorCode::None);
+            let push = host.push_description(description());
+            assert_eq!(error_code(host, push), ErrorCode::None);
         }
-        assert_eq!(describe_topology(host), available());
+        assert_eq!(describe_topology(host), available_description());
     });
     assert_eq!(steps, 4, "barrier, call, report, final write");
 }
@@ -111,7 +112,7 @@ fn a_push_survives_a_crash_at_every_step() {
 #[test]
 fn an_interrupted_push_is_cleaned_up_if_its_member_never_rejoins() {
     crash_at_every_step(
-        || with_request(group_with_member(), |host| host.push(description())),
+        || with_request(group_with_member(), |host| host.push_description(description())),
         |host| {
             for _ in 0..3 {
                 host.advance_clock(CLEANUP_MS);
@@ -129,7 +130,7 @@ fn a_deletion_survives_a_crash_at_every_step() {
         let exists = host.stored_epochs() != [None];
         let deletion = host.delete(&[GROUP]);
         let expected = if exists { ErrorCode::None } else { ErrorCode::GroupIdNotFound };
-        assert_eq!((code(host, deletion), host.stored_epochs()), (expected, vec![None]));
+        assert_eq!((error_code(host, deletion), host.stored_epochs()), (expected, vec![None]));
     });
     assert_eq!(steps, 5, "barrier, call, report, final write, tombstones");
 }
@@ -141,7 +142,7 @@ fn a_conversion_to_a_classic_group_survives_a_crash_at_every_step() {
         let join = host.classic_join("");
         host.run_until_idle();
         host.advance_clock(1);
-        assert_eq!((code(host, join), host.stored_epochs()), (ErrorCode::None, vec![None]));
+        assert_eq!((error_code(host, join), host.stored_epochs()), (ErrorCode::None, vec![None]));
     });
     assert_eq!(steps, 5, "barrier, call, report, final write, tombstones");
 }
@@ -152,10 +153,10 @@ fn a_member_that_rejoins_during_an_interrupted_deletion_pushes_again() {
         || with_request(empty_group(), |host| host.delete(&[GROUP])),
         |host| {
             if host.heartbeat_response(0, 1).is_description_required {
-                host.push(description());
+                host.push_description(description());
                 host.run_until_idle();
             }
-            assert_eq!(describe_topology(host), available());
+            assert_eq!(describe_topology(host), available_description());
         },
     );
 }
@@ -163,14 +164,14 @@ fn a_member_that_rejoins_during_an_interrupted_deletion_pushes_again() {
 #[test]
 #[should_panic(expected = "a description is leaked")]
 fn the_invariants_detect_a_plugin_that_ignores_fencing_tokens() {
-    let mut host = with_request(group_with_member(), |host| host.push(description()));
-    host.commit();
+    let mut host = with_request(group_with_member(), |host| host.push_description(description()));
+    host.commit_next_batch();
     host.crash(true);
     host.heartbeat_response(-1, 1);
     let deletion = host.delete(&[GROUP]);
-    assert_eq!(code(&mut host, deletion), ErrorCode::None);
+    assert_eq!(error_code(&mut host, deletion), ErrorCode::None);
     host.plugin.forget(GROUP);
-    host.apply_zombies();
+    host.apply_abandoned_calls();
 }
 
 #[test]
@@ -194,13 +195,13 @@ fn a_description_is_normalized_and_an_unknown_node_type_is_rejected() {
     node.successors = ["b", "a", "b"].map(Into::into).into();
     let mut unknown = pushed.clone();
     unknown.subtopologies[0].1.push(TopologyNode { node_type: 4, ..TopologyNode::default() });
-    let push = host.push(unknown);
+    let push = host.push_description(unknown);
     assert_eq!(
-        (code(&mut host, push), host.stored_epochs()),
-        (ErrorCode::InvalidRequest, vec![Some(NONE)])
+        (error_code(&mut host, push), host.stored_epochs()),
+        (ErrorCode::InvalidRequest, vec![Some(NOT_STORED)])
     );
 
-    host.push(pushed);
+    host.push_description(pushed);
     host.run_until_idle();
     let mut expected = description();
     expected.subtopologies[0].1[0].successors = vec!["b".into(), "a".into()];
@@ -209,10 +210,10 @@ fn a_description_is_normalized_and_an_unknown_node_type_is_rejected() {
 
 #[test]
 fn a_description_that_the_plugin_has_lost_is_requested_again() {
-    let mut host = with_request(group_with_member(), |host| host.push(description()));
+    let mut host = with_request(group_with_member(), |host| host.push_description(description()));
     host.run_until_idle();
     let request = host.describe();
-    host.fail(Ending::Failed(None));
+    host.fail_next_call(Ending::Failed(None));
     let GroupResponse::StreamsGroupDescribe(Ok(group)) = host.response(request) else { panic!() };
     assert_eq!(group.topology_description_status, DescriptionStatus::Error.code());
     assert!(!host.heartbeat_response(0, 1).is_description_required);
@@ -227,8 +228,8 @@ fn a_description_that_the_plugin_has_lost_is_requested_again() {
 fn a_group_is_not_deleted_if_the_plugin_fails_to_delete_its_description() {
     let mut host = empty_group();
     let deletion = host.delete(&["gone", GROUP, "gone"]);
-    host.commit();
-    host.fail(Ending::Failed(Some("disk".into())));
+    host.commit_next_batch();
+    host.fail_next_call(Ending::Failed(Some("disk".into())));
     let expected = [
         ("gone".into(), Err(DeleteGroupError::NoSuchGroup)),
         (GROUP.into(), Err(DeleteGroupError::DescriptionStored)),
@@ -236,11 +237,11 @@ fn a_group_is_not_deleted_if_the_plugin_fails_to_delete_its_description() {
     assert_eq!(host.response(deletion), GroupResponse::DeleteGroups(expected.into()));
 
     let join = host.classic_join("");
-    host.fail(Ending::Failed(None));
-    assert_eq!(code(&mut host, join), ErrorCode::RebalanceInProgress);
+    host.fail_next_call(Ending::Failed(None));
+    assert_eq!(error_code(&mut host, join), ErrorCode::RebalanceInProgress);
     let retry = host.classic_join("");
     assert!(host.calls.is_empty(), "classic clients retry without a backoff");
-    assert_eq!(code(&mut host, retry), ErrorCode::RebalanceInProgress);
+    assert_eq!(error_code(&mut host, retry), ErrorCode::RebalanceInProgress);
     assert_eq!(host.stored_epochs(), [Some(UNCERTAIN)]);
 }
 
@@ -249,33 +250,33 @@ fn a_barrier_that_is_not_written_fails_only_its_own_group() {
     let mut host = empty_group();
     host.replica.disk.fails_writes = true;
     let deletion = host.delete(&[GROUP, "gone"]);
-    // As in Kafka, clients get this for the log's KAFKA_STORAGE_ERROR.
+    // As in Kafka, clients get this code when the log fails with `KAFKA_STORAGE_ERROR`.
     let code = ErrorCode::NotCoordinator;
     let expected = [
         (GROUP.into(), Err(DeleteGroupError::Coordinator { code })),
         ("gone".into(), Err(DeleteGroupError::NoSuchGroup)),
     ];
     assert_eq!(host.response(deletion), GroupResponse::DeleteGroups(expected.into()));
-    assert_eq!(describe_topology(&mut host), available());
+    assert_eq!(describe_topology(&mut host), available_description());
 }
 
 #[test]
 fn a_rejected_join_or_deletion_keeps_the_description() {
     let mut host = empty_group();
     let join = host.classic_join("unknown");
-    assert_eq!(code(&mut host, join), ErrorCode::UnknownMemberId);
+    assert_eq!(error_code(&mut host, join), ErrorCode::UnknownMemberId);
     host.heartbeat_response(0, 1);
     let deletion = host.delete(&[GROUP]);
-    assert_eq!(code(&mut host, deletion), ErrorCode::NonEmptyGroup);
-    assert_eq!(describe_topology(&mut host), available());
+    assert_eq!(error_code(&mut host, deletion), ErrorCode::NonEmptyGroup);
+    assert_eq!(describe_topology(&mut host), available_description());
 }
 
 #[test]
 fn a_push_gets_a_retriable_error_while_the_coordinator_is_loading() {
-    let mut host = with_request(group_with_member(), |host| host.push(description()));
+    let mut host = with_request(group_with_member(), |host| host.push_description(description()));
     host.crash(true);
-    let push = host.push(description());
-    assert_eq!(code(&mut host, push), ErrorCode::CoordinatorLoadInProgress);
+    let push = host.push_description(description());
+    assert_eq!(error_code(&mut host, push), ErrorCode::CoordinatorLoadInProgress);
 }
 
 #[test]
@@ -287,21 +288,21 @@ fn the_invariants_hold_under_random_overlaps_and_failures() {
             match random.below(NonZeroU32::new(27).unwrap()) {
                 0 | 1 => _ = host.heartbeat(0, 1),
                 2 | 3 => _ = host.heartbeat(-1, 1),
-                4..=6 => _ = host.push(description()),
+                4..=6 => _ = host.push_description(description()),
                 7 => _ = host.delete(&[GROUP]),
                 8 => _ = host.classic_join(""),
                 9 => _ = host.describe(),
-                10..=13 => while host.commit() {},
-                14 | 15 => _ = host.apply(),
-                16 | 17 => _ = host.report(),
-                18 => host.fail(Ending::Failed(None)),
-                19 => host.fail(Ending::Refused(None)),
-                20 => host.apply_zombies(),
+                10..=13 => while host.commit_next_batch() {},
+                14 | 15 => _ = host.execute_next_call(),
+                16 | 17 => _ = host.report_next_result(),
+                18 => host.fail_next_call(Ending::Failed(None)),
+                19 => host.fail_next_call(Ending::Refused(None)),
+                20 => host.apply_abandoned_calls(),
                 21 => host.advance_clock(CLEANUP_MS),
                 22 => host.replica.disk.fails_writes = true,
                 23 | 24 => {
                     host.replica.disk.fails_writes = false;
-                    host.commit();
+                    host.commit_next_batch();
                 }
                 step => {
                     if step == 25 {
@@ -318,7 +319,7 @@ fn the_invariants_hold_under_random_overlaps_and_failures() {
             host.advance_clock(CLEANUP_MS);
         }
         host.run_until_idle();
-        host.apply_zombies();
-        assert_eq!((host.stored_epochs(), host.pending.len()), (vec![None], 0));
+        host.apply_abandoned_calls();
+        assert_eq!((host.stored_epochs(), host.pending_requests.len()), (vec![None], 0));
     }
 }

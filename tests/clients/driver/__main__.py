@@ -48,7 +48,7 @@ def main():
     kinds = [kind for kind in commands if kind in KINDS]
 
     def example(log, *flags):
-        """The broker of a scenario: the example unless the options name another."""
+        """Starts the broker of a scenario: the example broker, unless the options select another."""
         if options.against:
             return ExternalBroker(options.against)
         if options.kafka:
@@ -56,7 +56,7 @@ def main():
         return Broker(program, log, *flags)
 
     def run_scenario(name, steps, *parameters, flags=(), start=example):
-        """Runs the steps with a broker of their own. An exception is one failure of the scenario."""
+        """Runs the steps against a new broker. An exception counts as one failure of the scenario."""
         if not name.startswith(tuple(options.only.split(","))):
             return
         report.begin(name)
@@ -106,7 +106,7 @@ def main():
         for code in (71, 70):
             run_scenario(f"answer-{code}", scenarios.faults, kinds, code, flags=[f"--answer-{code}-once"])
         run_scenario("idempotent", exactly_once.idempotent, kinds, options.records, flags=(*storage_flags(), LOSSES))
-    # These hosts rely on topic auto-creation, which franz-go does not request.
+    # These small example brokers rely on topic auto-creation, which franz-go does not request.
     host_clients = [kind for kind in kinds if kind != FRANZ_GO]
     for name, directory in (("memory", ()), ("objects", (hosts.directory(WORK),))):
         if host_clients and is_example:

@@ -1,4 +1,4 @@
-"""One client process, and the check that what it consumed is what was produced."""
+"""One client process, and the check that the consumed records equal the produced records."""
 
 import time
 from collections import defaultdict, namedtuple

@@ -49,7 +49,7 @@ class ClientReport(Report):
             total["name"] += seen["sessions_by_name"]
 
     def close(self, outcomes=None):
-        """Prints the sums, and writes the outcomes to a file if one is named."""
+        """Prints the totals, and writes the outcomes to the file `outcomes`, if given."""
         for software, total in sorted(self._seen.items()):
             print(f"\n{software}: sessions by id {total['id']}, by name {total['name']}")
             for api, versions in sorted(total["apis"].items()):

@@ -1,4 +1,4 @@
-"""The example broker as a person or a script starts it: exit codes, errors, and what it logs."""
+"""Tests the example broker's command line: exit codes, error messages and log output."""
 
 import contextlib
 import os
@@ -74,7 +74,7 @@ def on_terminal(program: Path, *arguments: str, rust_log: str = "") -> str:
             stored.open_session(found[1])
         finally:
             process.terminate()
-        # Linux reports the end of a terminal as an error.
+        # On Linux, reading a closed pseudo-terminal raises an error instead of returning EOF.
         with contextlib.suppress(OSError):
             while more := os.read(terminal, 4096):
                 shown += more.decode()

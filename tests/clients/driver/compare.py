@@ -10,7 +10,7 @@ import sys
 from kinds import HERE, WORK
 
 KAFKA, EXAMPLE = "Apache Kafka", "the example broker"
-# Lists the intended differences.
+# The document that lists the intended differences.
 KNOWN = HERE.parents[1] / "docs" / "broker.md"
 
 
@@ -51,7 +51,7 @@ def differences(kafka, example):
         others = example.get(scenario, {})
         for check in {**checks, **others}:
             theirs, ours = checks.get(check), others.get(check)
-            # Some checks are of counters that only the example broker has.
+            # Some checks use counters that only the example broker has.
             if theirs != ours and not (theirs is None and ours == ""):
                 yield scenario, check, shown(theirs), shown(ours)
 

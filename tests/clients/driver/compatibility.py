@@ -32,7 +32,7 @@ def compatibility(report: Report, broker: Broker, launcher: Launcher, kind: Kind
         records: Counter[str] = Counter()
         for one in stored.batches(broker.address, batch.topic):
             records[one.codec] += one.records
-        # librdkafka sends a batch as it is if compression does not shrink it, as with a few records.
+        # librdkafka sends a batch uncompressed if compression does not shrink it, as with a few records.
         is_compressed = records.total() == RECORDS and records[codec] > RECORDS // 2
         report.check(f"{name}: its batches are stored with {codec}", is_compressed, dict(records))
 
@@ -48,7 +48,7 @@ def compatibility(report: Report, broker: Broker, launcher: Launcher, kind: Kind
 
 
 def transactions(report: Report, broker: Broker, client: Client, topic: str) -> None:
-    """Commits, aborts and commits, and reads what was committed."""
+    """Runs three transactions (commit, abort, commit), and reads the committed records."""
     name, expected = client.kind.name, []
     client.do("open", name)
     for number, end in enumerate(("commit", "abort", "commit")):

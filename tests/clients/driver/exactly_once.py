@@ -1,4 +1,4 @@
-"""Producers whose batches must be written exactly once, and readers of what was committed."""
+"""Idempotent and transactional producers, whose batches must be written exactly once, and read_committed consumers."""
 
 import re
 import time
@@ -9,7 +9,7 @@ from scenarios import client_stats, consume
 
 # The partition count of each topic.
 PARTITIONS = 2
-# Records of one transaction, over all partitions.
+# The record count of one transaction, over all partitions.
 TRANSACTION = 30
 TRANSACTIONS = 20
 

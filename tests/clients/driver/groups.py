@@ -1,12 +1,12 @@
-"""Clients that consume in groups of two, with their defaults."""
+"""Clients that consume in groups of two members, with their default configs."""
 
 from client import Batch
 
-# The clients that offer the consumer protocol (KIP-848): franz-go hides it, kafka-python lacks it.
+# The clients that support the consumer protocol (KIP-848): franz-go does not expose it, and kafka-python lacks it.
 CONSUMER_PROTOCOL_CLIENTS = {"kafka-clients", "confluent-kafka"}
-# The clients that can switch to a pattern while they poll every 5 ms, which kafka-python cannot.
+# The clients that can switch to a regex subscription while they poll every 5 ms, which kafka-python cannot.
 PATTERN_CLIENTS = {"kafka-clients", "confluent-kafka"}
-# Rounds of polls that outlast the broker's heartbeat interval of half a second.
+# Enough rounds of polls to exceed the broker's heartbeat interval of 500 ms.
 REFRESH_ROUNDS = 15
 
 
@@ -22,7 +22,7 @@ class Grown(Batch):
 
 
 def classic(report, broker, launcher, kind):
-    """Two members consume each record of a topic once. One leaves and the other takes over; a later one resumes."""
+    """Two members consume each record once. One leaves and the other takes over; a new member resumes afterwards."""
     name, client = kind.name, launcher(kind)
     topic = f"shared-{name}"
     client.do("create", topic, 12)
@@ -54,7 +54,7 @@ def classic(report, broker, launcher, kind):
 
 
 def consumer_protocol(report, broker, launcher, kind):
-    """The broker assigns (KIP-848), including partitions added to a topic and topics added to a subscription."""
+    """Server-side assignment (KIP-848), including partitions added to a topic and topics added to a subscription."""
     name, client = kind.name, launcher(kind)
     first, second = f"next-{name}", f"more-{name}"
     client.do("create", first, 4)

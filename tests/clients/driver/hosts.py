@@ -90,7 +90,7 @@ class LossyProxy:
 
 
 def frame(peer):
-    """The next request or response with its length; empty at the end of the connection."""
+    """Reads the next request or response, including its length prefix. Returns empty bytes at EOF."""
     data = b""
     wanted = 4
     while len(data) < wanted:
@@ -126,7 +126,7 @@ def exactly_once(report, host, launcher, kinds, restarts):
 
 
 def directory(work):
-    """Deletes the directory for the host's objects, and returns its path."""
+    """Deletes the directory of the host's object store, and returns its path."""
     path = work / "objects"
     shutil.rmtree(path, ignore_errors=True)
     return str(path)

@@ -22,7 +22,7 @@ class KafkaNode:
     """Broker and controller in one process. Like an external broker it has no counters."""
 
     def __init__(self, directory, log, *flags, options=SHORT_LIVED):
-        """Starts on an empty directory, with these options of the JVM."""
+        """Starts the node on an empty directory, with these JVM options."""
         shutil.rmtree(directory, ignore_errors=True)
         directory.mkdir(parents=True)
         port, controller = free_ports(2)
@@ -38,7 +38,7 @@ class KafkaNode:
 
     def start(self):
         """Starts the node, on the same port as before."""
-        # Its log goes to standard error, a file that it shares with its earlier runs.
+        # The node logs to standard error, which is appended to the same file across restarts.
         before = self._starts()
         self.process = Process("Kafka", self._command, self._log)
         deadline = time.monotonic() + START_SECONDS
@@ -63,7 +63,7 @@ class KafkaNode:
 
 
 def configs(address, controller, directory, flags):
-    """One node that serves clients at once, with internal topics of one partition and the example broker's configs."""
+    """Returns the configs of a single node: internal topics of one partition, and the example broker's settings."""
     properties = {
         "process.roles": "broker,controller",
         "node.id": 1,

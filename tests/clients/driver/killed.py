@@ -14,7 +14,7 @@ class Console:
     """Kafka's console consumer with the consumer protocol, subscribed to a pattern."""
 
     def __init__(self, launcher, pattern):
-        # It matches the pattern itself, at the configured metadata refresh interval.
+        # The client matches the regex itself, at the configured metadata refresh interval.
         properties = {"group.protocol": "consumer", "metadata.max.age.ms": 500}
         words = [f"--command-property={name}={value}" for name, value in properties.items()]
         words += [f"--bootstrap-server={launcher.address}", f"--include={pattern}", "--from-beginning"]
@@ -40,7 +40,7 @@ def killed(report, broker, launcher, kinds):
     first.produced_by(client)
     console.await_records(first)
     report.check("the console consumer gets a topic that is created later", True)
-    # The console consumer stands for the Java client with the consumer protocol.
+    # The console consumer already covers the Java client with the consumer protocol.
     protocols = [(kind, "classic") for kind in kinds]
     protocols += [(kind, "consumer") for kind in kinds if kind.name in CONSUMER_PROTOCOL_CLIENTS and kind != JAVA]
     groups = {

@@ -1,4 +1,4 @@
-"""The clients: how each is installed at its pinned version, and what it does with fetch sessions."""
+"""The client libraries: how each is installed at its pinned version, and how it uses fetch sessions."""
 
 import shutil
 import sys
@@ -24,7 +24,7 @@ class Kind:
     name: str
     # The client's software name in ApiVersions.
     software: str
-    # How the broker keys the client's sessions: "id", "name", or "" for a client that has none.
+    # How the client's fetch sessions identify topics: "id", "name", or "" for a client without sessions.
     sessions: str
     # Whether the client closes its session when its consumer is closed.
     closes_session: bool
@@ -35,8 +35,8 @@ class Kind:
 
 
 def java(program, *arguments, options=SHORT_LIVED, jars=JARS):
-    """The command that runs a Java program, Kafka's or one of ours, by the name of its class."""
-    # Kafka logs its readiness with its other output.
+    """Returns the command that runs this Java main class, either Kafka's or one in ../java."""
+    # Kafka logs that it has started at the info level.
     levels = {"defaultLogLevel": "warn", "log.kafka.server.KafkaRaftServer": "info"}
     logging = (f"-Dorg.slf4j.simpleLogger.{name}={level}" for name, level in levels.items())
     return ["java", *options, *logging, "-cp", f"{jars}/*:{CLASSES}", program, *map(str, arguments)]
@@ -51,7 +51,7 @@ def _java():
 
 
 def _old_java(version: str) -> list[str]:
-    """The same program as for the newest client, with an older one on its class path."""
+    """Returns the command for the same Java program, with an older kafka-clients on its class path."""
     _java()
     jars = JARS.with_name(f"jars-{version}")
     goal = "dependency:copy-dependencies"
@@ -66,7 +66,7 @@ def _kafkajs() -> list[str]:
 
 
 def _kcat() -> list[str]:
-    """Unpacks the distribution's packages below WORK, which needs no root and installs nothing."""
+    """Unpacks kcat's Debian packages under WORK, which needs no root and installs nothing."""
     root = WORK / "kcat"
     kcat = root / "usr" / "bin" / "kcat"
     if not kcat.exists():
@@ -123,7 +123,7 @@ KAFKA_PYTHON = Kind("kafka-python", "kafka-python", "name", False, False, lambda
 CONFLUENT = Kind("confluent-kafka", "confluent-kafka-python", "", False, False, lambda: _python("confluent_client.py"))
 KINDS = [JAVA, FRANZ_GO, KAFKA_PYTHON, CONFLUENT]
 
-# These go through the scenario `compatibility` only.
+# These clients run only the scenario `compatibility`.
 JAVA_2_8 = Kind("kafka-clients-2.8", JAVA.software, "name", True, False, partial(_old_java, "2.8.2"))
 JAVA_3_7 = Kind("kafka-clients-3.7", JAVA.software, "id", True, False, partial(_old_java, "3.7.2"))
 KCAT = Kind("kcat", "librdkafka", "", False, False, _kcat)

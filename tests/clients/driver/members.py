@@ -8,7 +8,7 @@ from client import Client, difference
 
 # The polls per round. It bounds how long a member goes without polling.
 ROUND = 20
-# A rebalance takes a few heartbeats, of three seconds each with the clients' defaults.
+# A rebalance takes a few heartbeat intervals, each of three seconds with the clients' defaults.
 TIMEOUT_SECONDS = 60
 
 
@@ -24,7 +24,7 @@ class Member(Client):
 
 
 def _program(command):
-    """Returns the member's command: the client's, with `member` for `client` in the program's name."""
+    """Returns the member's command: the client's command, with `client` replaced by `member` in the program name."""
     *start, last = command
     path = Path(last)
     return [*start, str(path.with_name(path.name.replace("client", "member").replace("Client", "Member")))]
@@ -78,7 +78,7 @@ class Group:
         return holds()
 
     def is_balanced(self, *topics):
-        """Whether every partition has one owner, and all members own equally many."""
+        """Whether every partition has one owner, and the members' partition counts differ by at most one."""
         wanted = {(topic, p) for topic, partitions in topics for p in range(partitions)}
         assigned = [member.assignment() for member in self.members]
         counts = [len(partitions) for partitions in assigned]

@@ -7,7 +7,7 @@ from client import Failed
 from kinds import OWN_TESTS
 from process import Process
 
-# Chains of three groups, whose members come and go, with each balancer; and the same in transactions.
+# Pipelines of three groups whose members join and leave, with each balancer (assignor); and the same with transactions.
 TESTS = "TestGroupETL", "TestTxnEtl"
 BALANCERS = 6
 RECORDS = 5_000

@@ -1,9 +1,9 @@
-"""A subscription by pattern that starts with nothing to match, and the list of topics that the client gets."""
+"""A regex subscription that initially matches no topic, and the list of topics that the client receives."""
 
 from client import Batch
 from groups import check_balance, consume
 
-# Where the client matches the pattern itself, it does so at each metadata refresh.
+# A client that matches the regex itself does so at each metadata refresh.
 SHORT_INTERVALS = {"classic": ["topic.metadata.refresh.interval.ms=500", "heartbeat.interval.ms=500"]}
 SHORT_INTERVALS["consumer"] = SHORT_INTERVALS["classic"][:1]
 

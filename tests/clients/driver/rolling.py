@@ -7,7 +7,7 @@ from groups import check_balance
 
 PARTITIONS = 6
 MEMBERS = 3
-# Records that are written in each round of polls, and the rounds in which a member is missing.
+# The records written per round of polls, and the rounds between a member leaving and its replacement joining.
 ROUND = 30
 ROUNDS_WITHOUT = 5
 # The heartbeat interval: a client config for classic members, set by the broker for the consumer protocol.
@@ -61,7 +61,7 @@ def check_exactly_one_reader(report, name, group, written):
     }
     lost = sorted(wanted - readers.keys())
     report.check(f"{name}: no record was lost", not lost, f"{len(lost)} of {written.count}, the first ones {lost[:5]}")
-    # A member that gets its partition back after a pause may begin at an earlier commit of its own.
+    # A member that gets a partition back may resume from its own earlier commit, and so re-read records.
     shared = [(record, by) for record, by in sorted(readers.items()) if len(set(by)) > 1]
     detail = f"{len(shared)}, the first ones {shared[:5]}"
     report.check(f"{name}: no record was read by two members", not shared, detail)

@@ -2,9 +2,9 @@
 
 from client import Batch, Failed, difference
 
-# A fetch that finds nothing completes after the clients' maximum wait of 20 ms, and a poll lasts 5 ms.
+# An empty fetch completes after the clients' `fetch.max.wait.ms` of 20 ms, and a poll lasts 5 ms.
 IDLE_POLLS = 1000
-# The maximum number of polls for records that exist. It is many times what a client needs.
+# The maximum number of polls while waiting for produced records. It is many times what a client needs.
 MAX_POLLS = 4000
 
 
@@ -16,7 +16,7 @@ def consume(report, what, client, *batches):
 
 
 def life(report, broker, launcher, kind):
-    """One client alone: much data, idleness, a topic that appears, and one that is deleted and recreated."""
+    """One client: a large topic, an idle period, a new topic, and a topic that is deleted and recreated."""
     name = kind.name
     client = launcher(kind)
     orders = Batch(f"orders-{name}", 12, 0, 10_000, "order")
@@ -87,8 +87,8 @@ def check_idle_fetches(report, kind, before, after):
     report.check(f"{kind.name}: the session holds the 12 partitions", cached == 12, after)
     others = risen["fetches_full"] + risen["fetches_sessionless"] + risen["fetches_error"]
     report.check(f"{kind.name}: idle fetches are incremental", incremental >= 50 and others == 0, risen)
-    # Each partition may come once more, with a high watermark that the client has not received yet, and is read some
-    # more times while the client reports its new fetch offset.
+    # Each partition may be returned once more, with a high watermark that the client has not received yet, and is
+    # read a few more times while the client reports its new fetch offset.
     held, returned, read = incremental * cached, risen["partitions_returned"], risen["partitions_read"]
     of = f"of {held} held in idle fetches"
     report.check(f"{kind.name}: {returned} partitions returned {of}", returned <= cached, risen)
@@ -118,7 +118,7 @@ def check_sessions_closed(report, kinds, before, after):
 
 
 def together(report, broker, launcher, kinds):
-    """All clients at once, each consuming what every one of them produced."""
+    """Runs all clients concurrently. Each consumes the records that all of them produced."""
     clients = [launcher(kind) for kind in kinds]
     batches = [Batch(f"from-{kind.name}", 12, 0, 1200, kind.name) for kind in kinds]
     for client, batch in zip(clients, batches, strict=True):

@@ -54,7 +54,7 @@ def _string(text: str) -> bytes:
 
 
 def _call(address: str, api: int, version: int, body: bytes) -> bytes:
-    """The body of the response."""
+    """Sends a request, and returns the body of the response."""
     host, _, port = address.rpartition(":")
     request = pack(">hhih", api, version, 0, -1) + body
     with socket.create_connection((host, int(port)), timeout=60) as broker:

@@ -1,4 +1,4 @@
-"""Kafka Streams counts words in two instances while one of them is killed, and the broker too."""
+"""A Kafka Streams word count in two instances, during which one instance and the broker are killed."""
 
 import shutil
 import time
@@ -34,7 +34,7 @@ class Instance:
                 self._starting.discard(rest)
 
     def close(self):
-        """Leaves the groups, and ends."""
+        """Closes the applications, and waits for the process to exit."""
         self.process.send_line("close")
         if (code := self.process.ended(SECONDS)) != 0:
             raise Failed(f"close: exit code {code}; {self.process.last_output()}")
@@ -59,7 +59,7 @@ def streams(report, broker, launcher):
 
 
 def count_across_kills(report, broker, client, victim, guarantees):
-    """Writes five parts of the input. Meanwhile one of two instances is killed, and then the broker."""
+    """Writes the input in five chunks. Meanwhile one of two instances is killed, and then the broker."""
     counts = {guarantee: defaultdict(list) for guarantee in guarantees}
     exactly = counts[EXACTLY_ONCE]
     client.do("committed")
@@ -69,7 +69,7 @@ def count_across_kills(report, broker, client, victim, guarantees):
     write(client, 1)
     victim.process.kill()
     write(client, 2)
-    # The other instance takes over, and is in the midst of it when the broker is killed.
+    # The other instance is taking over the tasks when the broker is killed.
     before = sum(map(len, exactly.values()))
     read(client, counts, lambda: sum(map(len, exactly.values())) > before)
     write(client, 3)
@@ -89,13 +89,13 @@ def count_across_kills(report, broker, client, victim, guarantees):
 
 
 def write(client, part):
-    """Produces one part of the input: each fruit with each number."""
+    """Produces one chunk of the input: each fruit with each number."""
     for fruit in FRUITS:
         client.do("produce", "lines", PARTITIONS, part * LINES, LINES, fruit)
 
 
 def words(parts):
-    """How often each word occurs in `parts` parts of the input."""
+    """Returns how often each word occurs in the first `parts` chunks of the input."""
     numbers = parts * LINES
     return {**dict.fromkeys(FRUITS, numbers), **dict.fromkeys(map(str, range(numbers)), len(FRUITS))}
 

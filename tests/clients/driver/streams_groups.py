@@ -19,7 +19,7 @@ DESCRIBE = f"kafka-streams-groups --describe --group {GROUP}"
 DELETE = f"kafka-streams-groups --delete --group {GROUP}"
 LIST = "kafka-streams-groups --list"
 DELETED = f"Deletion of requested streams groups ('{GROUP}') was successful."
-# The broker assigns tasks at once, and soon removes an instance that was killed.
+# The broker assigns tasks without delay, and removes a killed instance after a short session timeout.
 SHORT_INTERVALS = [
     f"--config=group.streams.{config}"
     for config in ("heartbeat.interval.ms=500", "initial.rebalance.delay.ms=0", "session.timeout.ms=6000")
@@ -29,7 +29,7 @@ STALLED = "plugin call stalled"
 
 
 class Checks:
-    """Checks what the tools print. The group changes in the background, so each command is repeated until it holds."""
+    """Checks the tools' output. The group changes in the background, so each command is retried until it passes."""
 
     def __init__(self, report: Report, launcher: Launcher) -> None:
         self._report = report
@@ -79,7 +79,7 @@ def group(report: Report, broker: Broker, launcher: Launcher) -> None:
 
 
 def barrier(report: Report, broker: Broker, launcher: Launcher, data: Path) -> None:
-    """Kills the broker on both sides of the plugin call of a push, and then of a deletion."""
+    """Kills the broker before and after the plugin call of a description push, and then of a group deletion."""
     client, checks = launcher(JAVA), Checks(report, launcher)
     stalls = 0
 

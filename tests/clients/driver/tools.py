@@ -1,4 +1,4 @@
-"""Kafka's console tools: each must print what it prints with a node of Apache Kafka."""
+"""Kafka's console tools: each must print the same output as it does against Apache Kafka."""
 
 import time
 from difflib import unified_diff
@@ -26,7 +26,7 @@ CLASSES = {
 
 
 class Tools:
-    """The tools, all in one process."""
+    """Runs the tools, all in one JVM."""
 
     def __init__(self, launcher):
         self._address, self._file = launcher.address, launcher.log("input")

@@ -3,25 +3,25 @@
 import re
 from collections import namedtuple
 
-# A command, and what it reads and prints. The marks of a transcript:
+# A command, with its input and output. The line prefixes of a transcript:
 #   $ TOOL ARGUMENT ...      one of Kafka's tools; the broker's address is added
 #   % client COMMAND ...     what the Java client does meanwhile
 #   % member COMMAND ...     what a group member of the Java client does
 #   < LINE                   what the tool reads, from standard input or from the file that it is given as FILE
-# The lines up to the next command are what the tool prints. Lines that begin with # are for the reader.
+# The lines up to the next command are the tool's output. Lines that begin with # are comments.
 Step = namedtuple("Step", "mark command input output comment")
 
-# Patterns of what differs from run to run, and their placeholders.
+# Regexes for output that differs from run to run, and their placeholders.
 VARYING = [
     (r"\s+", " "),
     # A transaction's timeout is followed by its start time and its duration.
     (r"(?<= 60000 )1\d{12} \d+\b", "TIME DURATION"),
     (r"\b1\d{12}\b", "TIME"),
     (r"\b[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}\b", "UUID"),
-    # The same 16 bytes in Base64: two bits are left for the last of 22 characters.
+    # A UUID in Kafka's Base64 format: the last of its 22 characters encodes only two bits.
     (r"(?<![\w-])[\w-]{21}[AQgw](?![\w-])", "ID"),
 ]
-# The configs of a topic come in no order. Some values have commas.
+# The configs of a topic are printed in arbitrary order. Some values contain commas.
 CONFIGS = re.compile(r"(?<= Configs: )\S+")
 BETWEEN_CONFIGS = re.compile(r",(?=[a-z.]+=)")
 # A line of a stack trace.

@@ -34,11 +34,11 @@ public final class Words {
         configs.put("commit.interval.ms", 200);
         configs.put("group.protocol", protocol);
         if (protocol.equals("classic")) {
-            // An instance that was killed is removed this soon. In a streams group the broker decides that.
+            // The group removes a killed instance after this timeout. In a streams group it is a broker config.
             configs.put("session.timeout.ms", 6000);
             configs.put("heartbeat.interval.ms", 500);
         } else {
-            // The broker passes it to the other members; nothing connects to it.
+            // The broker passes this endpoint to the other members; nothing connects to it.
             configs.put("application.server", "127.0.0.1:" + (1 + ProcessHandle.current().pid() % 65535));
         }
         Topology topology = builder.build();

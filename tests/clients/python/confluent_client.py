@@ -1,4 +1,4 @@
-"""Executes the driver's commands with confluent-kafka, whose wheel carries librdkafka."""
+"""Executes the driver's commands with confluent-kafka, whose wheel bundles librdkafka."""
 
 import sys
 
@@ -20,7 +20,7 @@ class Client:
         self._consumer = Consumer(
             {
                 **self._broker,
-                "group.id": "unused",  # The client insists on a name, though nothing joins a group.
+                "group.id": "unused",  # The client requires a group id, though it never joins the group.
                 "enable.auto.commit": False,
                 "auto.offset.reset": "earliest",
                 "fetch.wait.max.ms": 20,
@@ -105,7 +105,7 @@ class Client:
         }
         if transactional_id is not None:
             configs["transactional.id"] = transactional_id
-            # After it has bootstrapped again, librdkafka 2.16 sends no TxnOffsetCommit to a coordinator that it knew.
+            # After a re-bootstrap, librdkafka 2.16 sends no TxnOffsetCommit to a previously known coordinator.
             configs["metadata.recovery.strategy"] = "none"
         self._producer = Producer(configs)
         self._failures = []
@@ -156,7 +156,7 @@ class Client:
         self._assigned = partitions
 
     def recreated(self, topic):
-        """Nothing to do: this client learns the new id with its metadata and resets its offsets by itself."""
+        """Does nothing: this client gets the new topic id from its metadata, and resets its offsets by itself."""
 
     def poll(self, timeout_ms):
         for message in self._consumer.consume(num_messages=500, timeout=timeout_ms / 1000):

@@ -1,4 +1,4 @@
-"""Executes the commands of the scenario `compatibility` with kcat: one run of it for each."""
+"""Executes the commands of the scenario `compatibility`, with one kcat process per command."""
 
 import subprocess
 import sys
@@ -45,7 +45,7 @@ class Client:
         self._transaction.stdin.write(lines(values))
 
     def flush(self) -> None:
-        """kcat may keep the last lines until its input ends."""
+        """kcat may buffer the last lines until its input ends."""
         self._transaction.stdin.flush()
 
     def commit(self) -> None:
@@ -55,7 +55,7 @@ class Client:
             raise subprocess.CalledProcessError(code, "kcat")
 
     def abort(self) -> None:
-        """kcat has no reliable way to abort, so it is killed, and its successor aborts the transaction."""
+        """kcat cannot abort reliably, so it is killed, and the next producer with its transactional id aborts."""
         self._transaction.kill()
         self._transaction.wait()
         subprocess.run(self._transaction.args, stdin=subprocess.DEVNULL, check=True, timeout=SECONDS)

@@ -24,12 +24,12 @@ from report import Report
 
 Scenario = Callable[[Report, Cluster], None]
 
-# Snapshots are frequent, so that brokers start from one.
+# Snapshots are frequent, so that brokers load a snapshot at startup.
 CONTROLLER: Configs = {
     "metadata.log.max.record.bytes.between.snapshots": 20_000,
     "auto.leader.rebalance.enable": "false",
 }
-# Only so that ACLs can be created.
+# The authorizer is configured only so that ACLs can be created.
 AUTHORIZER: Configs = {
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     "super.users": "User:ANONYMOUS",

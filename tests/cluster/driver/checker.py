@@ -1,4 +1,4 @@
-"""What must hold after any scenario: each acknowledged record is there once, and replicas are equal."""
+"""The invariants after any scenario: each acknowledged record is in the log exactly once, and replicas are equal."""
 
 import gzip
 import io
@@ -19,7 +19,7 @@ KEYS = 16
 
 
 def violations(acknowledged: int, records: Records) -> list[str]:
-    """Compares a topic with the numbers 0, 1, ... that a producer has sent, and had acknowledged."""
+    """Compares a topic's records with the acknowledged values 0, 1, ... that a producer has sent."""
     counts, last, reordered = Counter(value for _, _, value in records), {}, []
     for _, key, value in records:
         if value < last.get(key, -1):
@@ -35,7 +35,7 @@ def violations(acknowledged: int, records: Records) -> list[str]:
 
 
 def batches(directory: Path) -> list[bytes]:
-    """The whole batches in the segments of a replica. Both kinds of broker write Kafka's format."""
+    """Returns the complete batches in a replica's segments. The example broker writes Kafka's format too."""
     found = []
     for segment in sorted(directory.glob("*.log")):
         content, start = segment.read_bytes(), 0
@@ -99,7 +99,7 @@ def stop_producer(report: Report, cluster: Cluster, name: str, topic: str) -> in
 
 
 def check_records(report: Report, cluster: Cluster, topic: str, count: int) -> None:
-    """Waits for as many committed records as there should be, and checks them."""
+    """Waits until `count` records are committed, and checks them."""
     what = f"{topic} has each of {count} records once and in order"
     try:
         wait(what, lambda: len({value for _, _, value in cluster.load.read(topic)}) >= count)

@@ -1,4 +1,4 @@
-"""A running cluster, and what an operator does to it with Kafka's tools."""
+"""A running cluster, and admin operations on it with Kafka's tools."""
 
 import base64
 import json
@@ -97,7 +97,7 @@ class Cluster:
         return wait("all replicas are in sync", in_sync)
 
     def create(self, topic: str, *configs: str, replicas: list[list[int]] | None = None) -> None:
-        """Creates a topic. By default it is on all brokers, and each leads one partition."""
+        """Creates a topic. By default every broker has a replica of each partition, and leads one partition."""
         ids = [broker.id for broker in self.brokers]
         replicas = replicas or [ids[first:] + ids[:first] for first in range(len(ids))]
         assignment = ",".join(":".join(map(str, it)) for it in replicas)

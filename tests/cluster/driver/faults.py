@@ -1,4 +1,4 @@
-"""An idempotent producer and an exactly-once loop run through seeded faults."""
+"""An idempotent producer and an exactly-once copy loop run while random faults are injected from a seed."""
 
 import os
 import random
@@ -53,7 +53,7 @@ def pause(cluster: Cluster, broker: Broker, rng: random.Random) -> None:
 
 
 def lose_tail(_: Cluster, broker: Broker, rng: random.Random) -> None:
-    """As after a power failure: each log ends earlier, usually within a batch, or has zeros for some of its pages."""
+    """Simulates a power failure: each log is truncated, usually within a batch, or has some pages zeroed."""
     broker.process.kill()
     for segment in broker.last_segments():
         size = segment.stat().st_size
@@ -75,7 +75,7 @@ def wipe(_: Cluster, broker: Broker, rng: random.Random) -> None:
 
 
 def cut_link(cluster: Cluster, broker: Broker, rng: random.Random) -> None:
-    """Partitions two brokers. Both still reach the controller and clients, so only the leader can shrink the ISR."""
+    """Cuts the link between two brokers. Both still reach the controller, so only the leader can shrink the ISR."""
     other = rng.choice([it for it in cluster.brokers if it is not broker])
     cluster.move_leadership(broker, "numbers")
     cluster.site.network.cut = {(broker.id, other.id), (other.id, broker.id)}
@@ -85,11 +85,11 @@ def cut_link(cluster: Cluster, broker: Broker, rng: random.Random) -> None:
 
 
 def fail_over(cluster: Cluster, _: Broker, rng: random.Random) -> None:
-    """The active controller is killed or hangs, and an example broker must forward to the next one."""
+    """The active controller is killed or hangs, and an example broker must forward requests to the new one."""
     active = int(re.search(r"LeaderId:\s+(\d+)", cluster.tool("metadata-quorum", "describe", "--status"))[1])
     controller, is_killed = cluster.controllers[active - 1], rng.random() < 0.5
     controller.process.signal(signal.SIGKILL if is_killed else signal.SIGSTOP)
-    # A tool might choose Kafka's broker, which waits 30 s for a controller that hangs. The example must not.
+    # A tool might choose Kafka's broker, which waits 30 s for a hung controller. The example broker must not wait.
     broker = rng.choice([it for it in cluster.brokers if isinstance(it, ExampleBroker)])
     if error := wire.set_topic_config(broker.port, "numbers", "retention.ms", rng.randrange(10**9, 10**10), seconds=25):
         raise Died(f"broker {broker.id} responds to a forwarded request with the error {error}")
@@ -104,7 +104,7 @@ FAULTS: list[Fault] = [kill, pause, terminate, lose_tail, wipe, cut_link]
 
 
 def faults(report: Report, cluster: Cluster, count: int, seed: int) -> None:
-    """One fault at a time, each after all ISRs are full again. Each kind occurs before any repeats."""
+    """Injects one fault at a time, each after all ISRs are full again. Each kind occurs before any repeats."""
     rng, load = random.Random(seed), cluster.load
     print(f"     --seed {seed}", flush=True)
     for topic in ("numbers", "numbers-copied"):

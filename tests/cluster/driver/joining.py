@@ -1,4 +1,4 @@
-"""Joining a cluster: when the example broker refuses to start, and that it otherwise looks like a Kafka broker."""
+"""Joining a cluster: when the example broker fails to start, and that it otherwise looks like a Kafka broker."""
 
 import re
 import urllib.request

@@ -1,4 +1,4 @@
-"""A cluster of Kafka alone moves onto example brokers and back, under load, as docs/cluster.md describes."""
+"""A cluster of only Kafka brokers migrates to example brokers and back, under load, as docs/cluster.md describes."""
 
 import json
 
@@ -11,7 +11,7 @@ OPEN_RECORDS, DELETED_RECORDS = 40, 10
 
 
 def move_everything(cluster: Cluster, brokers: list[Broker]) -> None:
-    """Generates a plan for all topics, executes it, and waits until it is verified."""
+    """Generates a reassignment plan for all topics, executes it, and waits until it is verified."""
     topics = cluster.tool("topics", "--list").split()
     listed = cluster.json_file({"version": 1, "topics": [{"topic": topic} for topic in topics]})
     ids = ",".join(str(broker.id) for broker in brokers)
@@ -26,7 +26,7 @@ def move_everything(cluster: Cluster, brokers: list[Broker]) -> None:
 
 def migration(report: Report, cluster: Cluster) -> None:
     (kafka,) = cluster.add(kafka=(11,))
-    # The clients know only this broker at first, and learn of the others.
+    # The clients bootstrap from this broker only, and discover the others from its metadata.
     load, partitions = cluster.load, [[kafka.id]] * 2
     cluster.create("compacted", "cleanup.policy=compact", "segment.ms=500", replicas=partitions)
     cluster.create("trimmed", replicas=[[kafka.id]])

@@ -1,4 +1,4 @@
-"""Leaders and coordinators move between the two kinds of broker, while clients keep running."""
+"""Leaders and coordinators move between Kafka's brokers and example brokers, while clients keep running."""
 
 from checker import check_records, check_replicas, stop_producer
 from cluster import INTERNAL, Cluster
@@ -138,7 +138,7 @@ def recreation(report: Report, cluster: Cluster) -> None:
     for topic in ("steady", "recreated"):
         cluster.create(topic)
     load("produce", "steady", "steady")
-    # An idempotent producer keeps its sequences for the new topic, and can then be out of order for ever.
+    # An idempotent producer would keep its sequence numbers for the recreated topic, and could stay out of order.
     load("produce", "recreated", "recreated", "enable.idempotence=false")
     load("consume", "reader", "recreated")
     cluster.await_progress("steady", "reader")
@@ -154,7 +154,7 @@ def recreation(report: Report, cluster: Cluster) -> None:
     # Cut `first` off from the controllers, so that followers fetch a topic id that it does not know yet.
     network.cut = {(first.id, controller.id) for controller in cluster.controllers}
     cluster.tool("topics", "--delete", "--topic", "recreated", via=kafka)
-    # The producer may be first to create it. Either way each broker leads one partition.
+    # The producer may auto-create the topic first. Either way each broker leads one partition.
     cluster.tool("topics", "--create", "--if-not-exists", "--topic", "recreated", via=kafka)
     unresolved = wait("Kafka's follower fetches", lambda: kafka.logged().count("UNKNOWN_TOPIC_ID") > before)
     report.check("while its metadata lags, it responds UNKNOWN_TOPIC_ID to Kafka's follower", unresolved)

@@ -4,13 +4,13 @@ import asyncio
 import re
 import threading
 
-# The client ids with which brokers of both kinds connect to each other, and fetch the metadata log.
+# The client ids with which Kafka's brokers and example brokers connect to each other, and fetch the metadata log.
 SENDER = re.compile(r"(?:broker|raft-client|AddPartitionsManager-client)-(\d+)")
 
 
 class Network:
     def __init__(self) -> None:
-        # The partitioned (sender id, receiver id) pairs. Their bytes are held back, as if packets were dropped.
+        # The (sender id, receiver id) pairs with a network partition. Their bytes are delayed, as if packets were lost.
         self.cut: set[tuple[int, int]] = set()
         # An admin client picks any broker. If this id is set, all other nodes close admin connections.
         self.admin_target: int | None = None
@@ -20,7 +20,7 @@ class Network:
         threading.Thread(target=self._loop.run_forever, daemon=True).start()
 
     def expose(self, node: int, outer: int, inner: int) -> None:
-        """Relays one port of the loopback address to the one on which a node listens."""
+        """Forwards the loopback port `outer` to the port `inner`, on which the node listens."""
 
         def accept(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             relay = self._loop.create_task(self._relay(node, inner, reader, writer))

@@ -22,7 +22,7 @@ Configs = dict[str, object]
 
 
 def wait(what: str, condition: Callable[[], T | None], seconds: float = WAIT_SECONDS) -> T:
-    """The first true result of `condition`. A node that cannot be reached counts as false."""
+    """Polls `condition`, and returns its first truthy result. An unreachable node counts as false."""
     deadline, pause = time.monotonic() + seconds, 0.01
     while time.monotonic() < deadline:
         try:
@@ -37,7 +37,7 @@ def wait(what: str, condition: Callable[[], T | None], seconds: float = WAIT_SEC
 
 @dataclass
 class Site:
-    """What all nodes of a cluster share."""
+    """The settings that all nodes of a cluster share."""
 
     cluster_id: str
     directory: Path
@@ -49,7 +49,7 @@ class Site:
 
 
 class Node:
-    # The line that a node logs when it serves, and its exit code after SIGTERM.
+    # The line that a node logs when it has started, and its exit code after SIGTERM.
     STARTED = "Kafka Server started"
     EXIT_CODE = 143
 
@@ -185,7 +185,7 @@ class ExampleBroker(Broker):
         return self.data / "topics" / topic_id / str(partition)
 
     def stats(self) -> dict:
-        """The counters that it prints on SIGUSR1."""
+        """Returns the counters that the broker prints on SIGUSR1."""
 
         def printed() -> list[str]:
             return re.findall(r"stats (\{.*\})\n", self.logged())

@@ -34,7 +34,7 @@ class Results:
 
 
 def produce(cluster: Cluster, records: int, rate: int = -1) -> tuple[float, float]:
-    """Records a second, and the 99th percentile of their latency in milliseconds."""
+    """Returns the records per second, and the 99th percentile of their latency in milliseconds."""
     arguments = "--topic", "measured", "--num-records", records, "--record-size", RECORD_BYTES, "--throughput", rate
     configs = "--bootstrap-server", cluster.servers, "--command-property", "acks=all", "linger.ms=1"
     command = java.command(
@@ -52,7 +52,7 @@ def processor_seconds(cluster: Cluster, work: Callable[[], object]) -> float:
 
 
 def measure(options: argparse.Namespace, program: Path, kind: str, peak: float | None) -> Results:
-    """`peak` is Kafka's rate, once it is known."""
+    """Measures a cluster of one kind of broker. `peak` is Kafka's throughput, if it has been measured."""
     directory = java.WORK / "throughput"
     shutil.rmtree(directory, ignore_errors=True)
     directory.mkdir()

@@ -38,7 +38,7 @@ def encoded(string: str) -> bytes:
 
 
 def call(port: int, api_key: int, version: int, body: bytes, seconds: float = 10) -> bytes:
-    """The response, after its correlation id and its throttle time."""
+    """Sends a request, and returns the response without its correlation id and throttle time."""
     request = struct.pack(">hhih", api_key, version, 0, -1) + body
     with socket.create_connection(("127.0.0.1", port), seconds) as connection, connection.makefile("rb") as stream:
         connection.sendall(struct.pack(">i", len(request)) + request)
@@ -57,7 +57,7 @@ def set_topic_config(port: int, topic: str, name: str, value: object, seconds: f
 
 
 def metadata(port: int, create: str | None = None) -> Metadata:
-    """Version 7 of Metadata, for all topics or for one that is to be created."""
+    """Sends Metadata version 7, for all topics or for one topic to auto-create."""
     topics = struct.pack(">i", -1) if create is None else struct.pack(">i", 1) + encoded(create)
     response = io.BytesIO(call(port, 3, 7, topics + bytes([create is not None])))
 

@@ -1,13 +1,14 @@
-//! Planted bugs: deliberate defects, which prove that the invariant checks can fail.
+//! Injected bugs: deliberate defects, which prove that the invariant checks can fail. A proposal is
+//! an ISR change that a leader requests with `AlterPartition`.
 //!
 //! The crate has no switches for them. A broker with a bug alters the inputs or outputs of the
 //! `broker` layer, so that it behaves as if the crate had that bug.
 
-use super::{Broker, Sent};
+use super::{Broker, InFlightRequest};
 use crate::checker::Invariant::{self, *};
 use crate::coverage::RareState;
 use crate::network::{Context, FETCH_VERSION};
-use crate::plan::Workload::{self, ExactlyOnce, Producers};
+use crate::scenario::Workload::{self, ExactlyOnce, Producers};
 use crate::storage::Storage;
 use kafka_coordination::broker::{FetchOrigin, FetchResult, ReplicaChange};
 use kafka_coordination::fetch::FetchParams;
@@ -34,7 +35,8 @@ pub(crate) enum Bug {
     AnyErrorWithdrawsProposal,
     /// Before KIP-966.
     HighWatermarkRisesUnderMinIsr,
-    /// Neither requests nor late responses are checked. Before KIP-320.
+    /// The leader epoch is checked neither in fetch requests nor for late fetch responses. Before
+    /// KIP-320.
     LeaderEpochsAreNotChecked,
     FollowerOffsetsKeptAfterReelection,
     /// KAFKA-15608.
@@ -69,41 +71,61 @@ pub(crate) enum Bug {
 
 /// Each bug, a workload that exposes it, and the invariants that it may violate first.
 pub(crate) const BUGS: [(Bug, Workload, &[Invariant]); 28] = [
-    (Bug::FollowerTruncatesToHighWatermark, Producers, &[Pr14]),
-    (Bug::HighWatermarkIgnoresProposedMember, Producers, &[Pr16]),
-    (Bug::IsrShrinksBeforeControllerResponse, Producers, &[Pr16]),
-    (Bug::FollowerJoinsIsrBelowEpochStart, Producers, &[Pr14]),
-    (Bug::BrokerEpochsAreIgnored, Producers, &[Pr14]),
-    (Bug::AnyErrorWithdrawsProposal, Producers, &[Pr16]),
-    (Bug::HighWatermarkRisesUnderMinIsr, Producers, &[Pr14, Pr16]),
-    (Bug::LeaderEpochsAreNotChecked, Producers, &[Pr14, Pr15, Pr17]),
-    (Bug::FollowerOffsetsKeptAfterReelection, Producers, &[Pr17]),
-    (Bug::EpochIsAssignedWithFirstRecord, Producers, &[Pr18]),
-    (Bug::DivergenceCheckIgnoresEpochs, Producers, &[Pr14, Pr15, Pr17]),
-    (Bug::DivergingFetchIsRecorded, Producers, &[Pr14, Pr17]),
-    (Bug::FollowerTakesDivergingHighWatermark, Producers, &[Pr15]),
-    (Bug::TruncationKeepsEmptyEpoch, Producers, &[Pr18]),
-    (Bug::OlderRegistrationIsApplied, Producers, &[Pr16]),
-    (Bug::WriteIsAcknowledgedOneOffsetEarly, Producers, &[Pr13]),
-    (Bug::EqualRegistrationDropsProposal, Producers, &[Pr14, Pr16]),
-    (Bug::FollowerOffsetsKeptAfterSkippedEpoch, Producers, &[Pr17]),
-    (Bug::FollowerFailsIfLogStartIsInsideBatch, Producers, &[Pr18]),
-    (Bug::LoadedGroupsCountAsCommitted, ExactlyOnce, &[LoadIsCommitted]),
-    (Bug::LoadedTransactionsCountAsCommitted, ExactlyOnce, &[LoadIsCommitted]),
-    (Bug::ImageOfEarlierIncarnationIsApplied, Producers, &[Cm12]),
-    (Bug::CoordinatorDoesNotResign, ExactlyOnce, &[Cm13]),
-    (Bug::CleanShutdownWithoutFlush, Producers, &[Cm14]),
+    (Bug::FollowerTruncatesToHighWatermark, Producers, &[IsrAndElrHaveCommittedLog]),
+    (Bug::HighWatermarkIgnoresProposedMember, Producers, &[MaximalIsrCoversIsrAndElr]),
+    (Bug::IsrShrinksBeforeControllerResponse, Producers, &[MaximalIsrCoversIsrAndElr]),
+    (Bug::FollowerJoinsIsrBelowEpochStart, Producers, &[IsrAndElrHaveCommittedLog]),
+    (Bug::BrokerEpochsAreIgnored, Producers, &[IsrAndElrHaveCommittedLog]),
+    (Bug::AnyErrorWithdrawsProposal, Producers, &[MaximalIsrCoversIsrAndElr]),
+    (
+        Bug::HighWatermarkRisesUnderMinIsr,
+        Producers,
+        &[IsrAndElrHaveCommittedLog, MaximalIsrCoversIsrAndElr],
+    ),
+    (
+        Bug::LeaderEpochsAreNotChecked,
+        Producers,
+        &[IsrAndElrHaveCommittedLog, ReplicaMatchesCommittedLog, FollowerOffsetIsAccurate],
+    ),
+    (Bug::FollowerOffsetsKeptAfterReelection, Producers, &[FollowerOffsetIsAccurate]),
+    (Bug::EpochIsAssignedWithFirstRecord, Producers, &[ReplicasConverge]),
+    (
+        Bug::DivergenceCheckIgnoresEpochs,
+        Producers,
+        &[IsrAndElrHaveCommittedLog, ReplicaMatchesCommittedLog, FollowerOffsetIsAccurate],
+    ),
+    (
+        Bug::DivergingFetchIsRecorded,
+        Producers,
+        &[IsrAndElrHaveCommittedLog, FollowerOffsetIsAccurate],
+    ),
+    (Bug::FollowerTakesDivergingHighWatermark, Producers, &[ReplicaMatchesCommittedLog]),
+    (Bug::TruncationKeepsEmptyEpoch, Producers, &[ReplicasConverge]),
+    (Bug::OlderRegistrationIsApplied, Producers, &[MaximalIsrCoversIsrAndElr]),
+    (Bug::WriteIsAcknowledgedOneOffsetEarly, Producers, &[AcknowledgedWriteIsCommitted]),
+    (
+        Bug::EqualRegistrationDropsProposal,
+        Producers,
+        &[IsrAndElrHaveCommittedLog, MaximalIsrCoversIsrAndElr],
+    ),
+    (Bug::FollowerOffsetsKeptAfterSkippedEpoch, Producers, &[FollowerOffsetIsAccurate]),
+    (Bug::FollowerFailsIfLogStartIsInsideBatch, Producers, &[ReplicasConverge]),
+    (Bug::LoadedGroupsCountAsCommitted, ExactlyOnce, &[LoadedRecordsAreCommitted]),
+    (Bug::LoadedTransactionsCountAsCommitted, ExactlyOnce, &[LoadedRecordsAreCommitted]),
+    (Bug::ImageOfEarlierIncarnationIsApplied, Producers, &[NoStaleMetadataImage]),
+    (Bug::CoordinatorDoesNotResign, ExactlyOnce, &[CoordinatorsMatchLeadership]),
+    (Bug::CleanShutdownWithoutFlush, Producers, &[CleanShutdownLosesNoRecord]),
     (Bug::UnstableOffsetIsUsed, ExactlyOnce, &[NoLoss, NoDuplicate]),
     (Bug::AbortedTransactionsAreIgnored, ExactlyOnce, &[NoAbortedRecord]),
     (Bug::RetryHasNewProducerId, Producers, &[NoDuplicate]),
-    (Bug::RevokedPartitionIsUsed, ExactlyOnce, &[OneConsumer]),
+    (Bug::RevokedPartitionIsUsed, ExactlyOnce, &[OneConsumerPerPartition]),
 ];
 
 type IsrResults = Vec<(TopicIdPartition, Result<AcceptedIsr, ErrorCode>)>;
 
-/// The state that the planted bugs keep on one broker.
+/// The state that the injected bugs keep on one broker.
 #[derive(Default)]
-pub(super) struct State {
+pub(super) struct BugState {
     /// The last recorded fetch of each follower: its broker epoch and its parameters.
     fetches: BTreeMap<(TopicIdPartition, i32), (i64, FetchParams)>,
     /// The leader epoch and the fetch offset of each partition in the last request to a leader.
@@ -127,15 +149,15 @@ pub(super) fn alter_partition_results(
     if !cx.has_bug(Bug::AnyErrorWithdrawsProposal) {
         return results;
     }
-    let withdrawn = ErrorCode::IneligibleReplica;
+    let rejection = ErrorCode::IneligibleReplica;
     Ok(match results {
-        Ok(results) => results.into_iter().map(|it| (it.0, it.1.or(Err(withdrawn)))).collect(),
-        Err(_) => request.partitions.iter().map(|it| (it.partition, Err(withdrawn))).collect(),
+        Ok(results) => results.into_iter().map(|it| (it.0, it.1.or(Err(rejection)))).collect(),
+        Err(_) => request.partitions.iter().map(|it| (it.partition, Err(rejection))).collect(),
     })
 }
 
 impl Broker {
-    pub(super) fn plant_stale_epoch(&mut self, cx: &Context) {
+    pub(super) fn inject_stale_broker_epoch(&mut self, cx: &Context) {
         if let Some(epoch) = self.lifecycle.registration().previous_epoch
             && cx.has_bug(Bug::ImageOfEarlierIncarnationIsApplied)
         {
@@ -159,7 +181,7 @@ impl Broker {
             RareState::LeaderSkippedAnEpoch,
         );
         cx.coverage.reach_if(is_older, RareState::MetadataOlderThanAlterPartitionResponse);
-        cx.coverage.reach_if(is_equal, RareState::RegistrationDuringNextProposal);
+        cx.coverage.reach_if(is_equal, RareState::MetadataUpdateDuringNextIsrChange);
 
         self.bugs.changes.insert(id, change.clone());
         self.replication.update(change, self.logs.get_mut(&id).unwrap(), cx.now).unwrap();
@@ -167,12 +189,12 @@ impl Broker {
             Some(Bug::FollowerTruncatesToHighWatermark)
                 if !is_now_leader && skipped_epochs >= 0 =>
             {
-                self.reopen(id, |storage| storage.remove_from(high_watermark), cx);
+                self.reopen(id, |storage| storage.truncate_to(high_watermark), cx);
             }
             Some(Bug::OlderRegistrationIsApplied) if is_older => self.reopen(id, |_| {}, cx),
             Some(Bug::EqualRegistrationDropsProposal) if is_equal => {
-                for sent in self.sent.values() {
-                    if let Sent::AlterPartition(request) = sent {
+                for in_flight in self.in_flight.values() {
+                    if let InFlightRequest::AlterPartition(request) = in_flight {
                         let results = Ok([(id, Err(ErrorCode::IneligibleReplica))]);
                         self.replication
                             .handle_alter_partition_response(request.id, results, cx.now);
@@ -180,12 +202,12 @@ impl Broker {
                 }
             }
             Some(Bug::FollowerOffsetsKeptAfterReelection) if is_now_leader && !was_leader => {
-                self.repeat_fetches(id, cx);
+                self.replay_follower_fetches(id, cx);
             }
             Some(Bug::FollowerOffsetsKeptAfterSkippedEpoch)
                 if is_now_leader && was_leader && skipped_epochs > 0 =>
             {
-                self.repeat_fetches(id, cx);
+                self.replay_follower_fetches(id, cx);
             }
             Some(Bug::FollowerOffsetsKeptAfterSkippedEpoch) if !is_now_leader => {
                 self.bugs.fetches.retain(|key, _| key.0 != id);
@@ -201,14 +223,14 @@ impl Broker {
         change: impl FnOnce(&mut Storage),
         cx: &mut Context,
     ) {
-        self.observe(cx);
+        self.check_local_replicas(cx);
         self.write_high_watermarks();
         self.replication.remove(self.logs.get_mut(&id).unwrap(), RemovalReason::NotReplica);
         change(self.disk.logs.get_mut(&id).unwrap());
         self.open(self.bugs.changes[&id].clone(), cx);
     }
 
-    fn repeat_fetches(&mut self, id: TopicIdPartition, cx: &mut Context) {
+    fn replay_follower_fetches(&mut self, id: TopicIdPartition, cx: &mut Context) {
         for ((_, follower), (epoch, params)) in
             self.bugs.fetches.clone().into_iter().filter(|it| it.0.0 == id)
         {
@@ -229,7 +251,8 @@ impl Broker {
         let _ = self.read_partition(id, &origin, &params, cx);
     }
 
-    /// Reads one partition for a follower's fetch, on the first attempt only, with the planted bug.
+    /// Reads one partition for a follower's fetch, with the injected bug. Retries of a delayed
+    /// fetch do not call this.
     pub(super) fn read_with_bugs(
         &mut self,
         id: TopicIdPartition,
@@ -284,7 +307,7 @@ impl Broker {
         result
     }
 
-    pub(super) fn remember_positions(&mut self, leader_id: i32, cx: &Context) {
+    pub(super) fn record_fetch_positions(&mut self, leader_id: i32, cx: &Context) {
         if cx.has_bug(Bug::LeaderEpochsAreNotChecked) {
             for it in self.replication.manager().partitions() {
                 let position = (it.leader_epoch(), it.log().end_offset());
@@ -343,7 +366,7 @@ impl Broker {
                     epoch < replica.leader_epoch() && end == log.end_offset()
                 }) && offset >= log.start_offset() =>
             {
-                self.reopen(id, |storage| storage.remove_from(offset), cx);
+                self.reopen(id, |storage| storage.truncate_to(offset), cx);
             }
             _ => {}
         }

@@ -1,14 +1,16 @@
-//! The coordinator shards of a broker, and the `AddPartitionsToTxn` requests (admissions) and
-//! transaction markers that pass between brokers.
+//! The coordinator shards of a broker, and the `AddPartitionsToTxn` requests (transaction
+//! verification, KIP-890) and transaction markers that pass between brokers.
 
-use super::{Broker, Bug, Sent};
+use super::{Broker, Bug, InFlightRequest};
 use crate::checker::Invariant;
 use crate::coverage::RareState;
 use crate::network::{
-    Call, Context, GroupRequest, Member, Node, OffsetCommit, Reply, Request, Response,
+    Context, GroupRequest, Member, Node, OffsetCommit, Reply, ReplyTo, Request, Response,
     TransactionRequest,
 };
-use crate::plan::{INPUT, OFFSETS, TRANSACTION_PARTITIONS, TRANSACTIONS};
+use crate::scenario::{
+    INPUT_TOPIC, OFFSETS_PARTITION, TRANSACTION_PARTITIONS, TRANSACTION_STATE_TOPIC,
+};
 use crate::storage::{BatchId, Storage};
 use kafka_coordination::broker::{
     Admission, Admitted, GroupShard, LogValidator, PartitionLog, TransactionShard,
@@ -52,6 +54,7 @@ struct HostedShard {
     leader_epoch: i32,
     /// When the log will be replayed. The delay simulates the load time.
     load_at: Option<Monotonic>,
+    /// The last batch that the load replayed.
     last_loaded: Option<BatchId>,
     /// The coordinator's next deadline, as of the last call.
     deadline: Option<Monotonic>,
@@ -61,7 +64,7 @@ struct HostedShard {
 pub(super) struct Coordinators {
     shards: BTreeMap<TopicIdPartition, HostedShard>,
     /// The requests that are pending in the shards, with the member id if they are heartbeats.
-    requests: BTreeMap<RequestId, (Call, String)>,
+    requests: BTreeMap<RequestId, (ReplyTo, String)>,
 }
 
 impl Coordinators {
@@ -69,19 +72,24 @@ impl Coordinators {
         self.shards.values().flat_map(|it| [it.load_at, it.deadline]).flatten()
     }
 
-    fn track(&mut self, call: Call, member_id: &str, cx: &mut Context) -> RequestId {
+    fn register_request(
+        &mut self,
+        reply_to: ReplyTo,
+        member_id: &str,
+        cx: &mut Context,
+    ) -> RequestId {
         let request = RequestId(cx.unique_id());
-        self.requests.insert(request, (call, member_id.into()));
+        self.requests.insert(request, (reply_to, member_id.into()));
         request
     }
 }
 
 pub(super) const fn produce_version(cx: &Context) -> i16 {
-    if cx.plan.transaction_version.raises_epoch() { 12 } else { 10 }
+    if cx.scenario.transaction_version.raises_epoch() { 12 } else { 10 }
 }
 
 const fn offset_commit_version(cx: &Context) -> i16 {
-    if cx.plan.transaction_version.raises_epoch() { 5 } else { 3 }
+    if cx.scenario.transaction_version.raises_epoch() { 5 } else { 3 }
 }
 
 fn transaction_partition(transactional_id: &str) -> TopicIdPartition {
@@ -92,7 +100,11 @@ fn transaction_partition(transactional_id: &str) -> TopicIdPartition {
 }
 
 fn partition_id(kind: CoordinatorType, partition: u32) -> TopicIdPartition {
-    let topic_id = if kind == CoordinatorType::Group { OFFSETS.topic_id } else { TRANSACTIONS };
+    let topic_id = if kind == CoordinatorType::Group {
+        OFFSETS_PARTITION.topic_id
+    } else {
+        TRANSACTION_STATE_TOPIC
+    };
     TopicIdPartition::new(topic_id, partition as i32)
 }
 
@@ -118,7 +130,7 @@ impl Broker {
             Shard::Transaction(TransactionShard::new(config, leader_epoch).into())
         };
         let load_at =
-            (self.logs[&id].end_offset() > 0).then(|| cx.random_time(0, cx.plan.latency_ms));
+            (self.logs[&id].end_offset() > 0).then(|| cx.random_time(0, cx.scenario.latency_ms));
         let hosted =
             HostedShard { shard, leader_epoch, load_at, last_loaded: None, deadline: None };
         self.coordinators.shards.insert(id, hosted);
@@ -137,19 +149,22 @@ impl Broker {
         let _ = self.with_groups(cx, |shard, _, _, env| {
             shard.coordinator().image_changed(changes, env);
         });
-        self.poll_shard(OFFSETS, cx);
+        self.poll_shard(OFFSETS_PARTITION, cx);
     }
 
     pub(super) fn check_coordinators(&self, cx: &mut Context) {
-        let transactions = (0..TRANSACTION_PARTITIONS as i32).map(|index| (TRANSACTIONS, index));
-        for (topic_id, index) in transactions.chain([(OFFSETS.topic_id, 0)]) {
+        let transactions =
+            (0..TRANSACTION_PARTITIONS as i32).map(|index| (TRANSACTION_STATE_TOPIC, index));
+        for (topic_id, index) in transactions.chain([(OFFSETS_PARTITION.topic_id, 0)]) {
             let id = TopicIdPartition::new(topic_id, index);
-            let led = self.loader.image().partition(topic_id, index);
-            let led = led.filter(|it| it.leader() == Some(self.id) && self.logs.contains_key(&id));
+            let led_partition = self.loader.image().partition(topic_id, index);
+            let led_partition = led_partition
+                .filter(|it| it.leader() == Some(self.id) && self.logs.contains_key(&id));
             let hosted = self.coordinators.shards.get(&id).map(|it| it.leader_epoch);
-            if hosted != led.map(PartitionRegistration::leader_epoch) {
-                let detail = format!("broker {} has epoch {hosted:?} of {led:?}", self.id);
-                cx.checker.fail(Invariant::Cm13, detail);
+            if hosted != led_partition.map(PartitionRegistration::leader_epoch) {
+                let detail =
+                    format!("broker {} has epoch {hosted:?} of {led_partition:?}", self.id);
+                cx.checker.fail(Invariant::CoordinatorsMatchLeadership, detail);
             }
         }
     }
@@ -161,7 +176,7 @@ impl Broker {
                 self.load(id, cx);
             } else if hosted.deadline.is_none_or(|at| cx.now < at) {
                 continue;
-            } else if id == OFFSETS {
+            } else if id == OFFSETS_PARTITION {
                 let _ = self.with_groups(cx, |it, _, _, env| it.coordinator().handle_timeout(env));
             } else {
                 let _ = self.with_transactions(id, cx, |it, _, _, env| {
@@ -188,7 +203,7 @@ impl Broker {
             Shard::Transaction(shard) => shard.end_replay(log.end_offset()),
         }
         let is_uncommitted = cx.checker.committed_offset(id) < log.end_offset();
-        if id == OFFSETS {
+        if id == OFFSETS_PARTITION {
             cx.coverage.reach_if(is_uncommitted, RareState::GroupLoadAboveHighWatermark);
             if cx.has_bug(Bug::LoadedGroupsCountAsCommitted) {
                 let _ = self.with_groups(cx, |it, _, _, env| it.coordinator().loaded(env));
@@ -207,15 +222,15 @@ impl Broker {
         cx: &mut Context,
         call: impl FnOnce(&mut GroupShard, &mut PartitionLog, &mut Storage, &mut GroupEnv<'_>) -> T,
     ) -> Result<T, ErrorCode> {
-        let hosted = self.coordinators.shards.get_mut(&OFFSETS);
+        let hosted = self.coordinators.shards.get_mut(&OFFSETS_PARTITION);
         let Some((HostedShard { shard: Shard::Group(shard), deadline, .. }, log)) =
-            hosted.zip(self.logs.get_mut(&OFFSETS))
+            hosted.zip(self.logs.get_mut(&OFFSETS_PARTITION))
         else {
             return Err(ErrorCode::NotCoordinator);
         };
         let (now, time, image) = (cx.now, cx.time(), self.loader.image());
         let env = &mut GroupEnv { now, time, image, random: &mut cx.rng.0 };
-        let result = call(shard, log, self.disk.logs.get_mut(&OFFSETS).unwrap(), env);
+        let result = call(shard, log, self.disk.logs.get_mut(&OFFSETS_PARTITION).unwrap(), env);
         *deadline = shard.coordinator().next_deadline();
         Ok(result)
     }
@@ -240,7 +255,7 @@ impl Broker {
         let env = &mut TransactionEnv {
             now: cx.now,
             time: cx.time(),
-            transaction_version: cx.plan.transaction_version,
+            transaction_version: cx.scenario.transaction_version,
             producer_id: &mut Some(Ok(cx.unique_id() as i64)),
         };
         let result = call(shard, log, self.disk.logs.get_mut(&id).unwrap(), env);
@@ -248,14 +263,15 @@ impl Broker {
         Ok(result)
     }
 
-    /// Polls the shard of this partition, if it has one, until it has nothing left to do.
+    /// Polls the coordinator shard of this partition, if there is one, until the shard has no more
+    /// output.
     pub(super) fn poll_shard(&mut self, id: TopicIdPartition, cx: &mut Context) {
         if !self.coordinators.shards.contains_key(&id) || !self.logs.contains_key(&id) {
             return;
         }
         self.replication.sync(self.logs.get_mut(&id).unwrap(), cx.now);
         loop {
-            if id == OFFSETS {
+            if id == OFFSETS_PARTITION {
                 while let Ok(Some(output)) = self.with_groups(cx, |shard, log, storage, env| {
                     shard.poll(log, env, |batch| storage.push(batch.parts().concat()))
                 }) {
@@ -277,19 +293,19 @@ impl Broker {
 
     /// Checks that all loaded records are committed, before the shard sends a marker or a
     /// successful response.
-    fn check_load(&mut self, id: TopicIdPartition, cx: &mut Context) {
-        self.observe(cx);
+    fn check_loaded_records_committed(&mut self, id: TopicIdPartition, cx: &mut Context) {
+        self.check_local_replicas(cx);
         if let Some(last) = self.coordinators.shards[&id].last_loaded
             && cx.checker.committed_at(id, last.base_offset) != Some(last)
         {
             let detail = format!("broker {} serves {id:?} with {last:?}", self.id);
-            cx.checker.fail(Invariant::LoadIsCommitted, detail);
+            cx.checker.fail(Invariant::LoadedRecordsAreCommitted, detail);
         }
     }
 
     fn execute_group_output(&mut self, output: GroupOutput, cx: &mut Context) {
         let GroupOutput::Respond { request, response } = output else { panic!("{output:?}") };
-        let (call, member_id) = self.coordinators.requests.remove(&request).unwrap();
+        let (reply_to, member_id) = self.coordinators.requests.remove(&request).unwrap();
         let response = match response {
             GroupResponse::ConsumerGroupHeartbeat(Ok(response)) => {
                 let member = Member { id: member_id, epoch: response.member_epoch };
@@ -309,8 +325,10 @@ impl Broker {
             }
             GroupResponse::ConsumerGroupHeartbeat(Err(error)) => Err(error.code()),
             GroupResponse::Offsets(response) => {
-                let response =
-                    offsets_response(response, self.coordinators.shards[&OFFSETS].leader_epoch);
+                let response = offsets_response(
+                    response,
+                    self.coordinators.shards[&OFFSETS_PARTITION].leader_epoch,
+                );
                 let is_fenced = matches!(
                     response,
                     Err(ErrorCode::UnknownMemberId | ErrorCode::IllegalGeneration)
@@ -321,9 +339,9 @@ impl Broker {
             other => panic!("{other:?}"),
         };
         if response.is_ok() {
-            self.check_load(OFFSETS, cx);
+            self.check_loaded_records_committed(OFFSETS_PARTITION, cx);
         }
-        self.respond(call, response, cx);
+        self.respond(reply_to, response, cx);
     }
 
     fn execute_transaction_output(
@@ -341,22 +359,22 @@ impl Broker {
                     other => panic!("{other:?}"),
                 };
                 if result.is_ok() {
-                    self.check_load(id, cx);
+                    self.check_loaded_records_committed(id, cx);
                 }
                 let reply = result.map(|producer| producer.map_or(Reply::Done, Reply::Producer));
-                let (call, _) = self.coordinators.requests.remove(&request).unwrap();
-                self.respond(call, reply.map_err(|error| error.code()), cx);
+                let (reply_to, _) = self.coordinators.requests.remove(&request).unwrap();
+                self.respond(reply_to, reply.map_err(|error| error.code()), cx);
             }
             TransactionOutput::WriteMarker { mark, marker, partition } => {
-                self.check_load(id, cx);
+                self.check_loaded_records_committed(id, cx);
                 let topic = self.loader.image().topic_by_name(&partition.topic).unwrap();
                 let target = TopicIdPartition::new(topic.id(), partition.partition);
                 let epoch = self.coordinators.shards[&id].leader_epoch;
-                let sent = Sent::Marker { from: id, epoch, mark, partition };
+                let in_flight = InFlightRequest::Marker { from: id, epoch, mark, partition };
                 self.send(
                     self.leader_of(target),
                     Request::WriteMarker { id: target, marker },
-                    sent,
+                    in_flight,
                     cx,
                 );
             }
@@ -403,29 +421,29 @@ impl Broker {
 
     pub(super) fn write_marker(
         &mut self,
-        call: Call,
+        reply_to: ReplyTo,
         id: TopicIdPartition,
         marker: &TransactionMarker,
         cx: &mut Context,
     ) -> Result<(), ErrorCode> {
         // Only transaction version 2 distinguishes a late marker from the next transaction's
         // marker.
-        if call.deadline <= cx.now && !cx.plan.transaction_version.raises_epoch() {
+        if reply_to.deadline <= cx.now && !cx.scenario.transaction_version.raises_epoch() {
             return Err(ErrorCode::NetworkException);
         }
-        if id != OFFSETS {
-            return self.append_marker(call, id, marker, cx);
+        if id != OFFSETS_PARTITION {
+            return self.append_marker(reply_to, id, marker, cx);
         }
-        let request = self.coordinators.track(call, "", cx);
+        let request = self.coordinators.register_request(reply_to, "", cx);
         self.with_groups(cx, |shard, _, _, env| shard.write_marker(request, marker, env))?;
-        self.poll_shard(OFFSETS, cx);
+        self.poll_shard(OFFSETS_PARTITION, cx);
         Ok(())
     }
 
     /// Executes a write, or first sends `AddPartitionsToTxn` to its transaction coordinator.
-    pub(super) fn admit(
+    pub(super) fn verify_and_write(
         &mut self,
-        call: Call,
+        reply_to: ReplyTo,
         transactional_id: &'static str,
         write: Write,
         cx: &mut Context,
@@ -440,7 +458,7 @@ impl Broker {
             }
         };
         let Some(admission) = admission.map_err(|error| error.code())? else {
-            return self.write(call, &write, None, cx);
+            return self.write(reply_to, &write, None, cx);
         };
         let request = admission.with_request(transactional_id, |add, verify_only| {
             let TopicPartitions { topic, partitions } = add.partitions[0];
@@ -449,13 +467,13 @@ impl Broker {
         });
         let to = self.leader_of(transaction_partition(transactional_id));
         let request = Request::Transaction { transactional_id, request };
-        self.send(to, request, Sent::Admission(call, write, admission), cx);
+        self.send(to, request, InFlightRequest::Verification(reply_to, write, admission), cx);
         Ok(())
     }
 
-    pub(super) fn handle_admission_response(
+    pub(super) fn handle_verification_response(
         &mut self,
-        call: Call,
+        reply_to: ReplyTo,
         write: &Write,
         admission: Admission,
         code: ErrorCode,
@@ -467,7 +485,7 @@ impl Broker {
             RareState::TransactionVerificationFailed,
         );
         let admitted = self.log_of(write)?.admit(admission, code).map_err(|error| error.code())?;
-        self.write(call, write, Some(admitted), cx)
+        self.write(reply_to, write, Some(admitted), cx)
     }
 
     fn log_of(&mut self, write: &Write) -> Result<&mut PartitionLog, ErrorCode> {
@@ -475,20 +493,22 @@ impl Broker {
             Write::Produce { id, .. } => {
                 self.logs.get_mut(id).ok_or(ErrorCode::NotLeaderOrFollower)
             }
-            Write::Offset(_) => self.logs.get_mut(&OFFSETS).ok_or(ErrorCode::NotCoordinator),
+            Write::Offset(_) => {
+                self.logs.get_mut(&OFFSETS_PARTITION).ok_or(ErrorCode::NotCoordinator)
+            }
         }
     }
 
     fn write(
         &mut self,
-        call: Call,
+        reply_to: ReplyTo,
         write: &Write,
         admitted: Option<Admitted>,
         cx: &mut Context,
     ) -> Result<(), ErrorCode> {
         let OffsetCommit { producer, member, partition, offset, .. } = match write {
             Write::Produce { id, acks, records } => {
-                return self.produce(call, (*id, *acks, records), admitted, cx);
+                return self.produce(reply_to, (*id, *acks, records), admitted, cx);
             }
             Write::Offset(commit) => commit,
         };
@@ -497,33 +517,38 @@ impl Broker {
             Caller { version, member_id: &member.id, instance_id: None, epoch: member.epoch };
         let offsets = &[OffsetToCommit {
             topic: "input",
-            topic_id: INPUT,
+            topic_id: INPUT_TOPIC,
             partition: *partition,
             offset: *offset,
             leader_epoch: None,
             metadata: "",
         }];
         let commit = CommitOffsets { group_id: GROUP, caller, retention_ms: None, offsets };
-        let request = self.coordinators.track(call, "", cx);
+        let request = self.coordinators.register_request(reply_to, "", cx);
         self.with_groups(cx, |shard, _, _, env| {
             shard.stage_offsets(request, *producer, &commit, admitted, env);
         })?;
-        self.poll_shard(OFFSETS, cx);
+        self.poll_shard(OFFSETS_PARTITION, cx);
         Ok(())
     }
 
     pub(super) fn serve_group(
         &mut self,
-        call: Call,
+        reply_to: ReplyTo,
         request: GroupRequest,
         cx: &mut Context,
     ) -> Result<(), ErrorCode> {
         match request {
             GroupRequest::CommitOffset(commit) => {
-                return self.admit(call, commit.transactional_id, Write::Offset(commit), cx);
+                return self.verify_and_write(
+                    reply_to,
+                    commit.transactional_id,
+                    Write::Offset(commit),
+                    cx,
+                );
             }
             // The protocol assumes that a heartbeat does not arrive after the member's next one.
-            GroupRequest::Heartbeat { .. } if call.deadline <= cx.now => {}
+            GroupRequest::Heartbeat { .. } if reply_to.deadline <= cx.now => {}
             GroupRequest::Heartbeat { member, owned } => {
                 let owned = owned.iter().map(|it| (it.topic_id, slice::from_ref(&it.partition)));
                 let owned: Vec<_> = owned.collect();
@@ -542,7 +567,7 @@ impl Broker {
                     client_host: "/10.0.0.1",
                     version: 1,
                 };
-                let request = self.coordinators.track(call, &member.id, cx);
+                let request = self.coordinators.register_request(reply_to, &member.id, cx);
                 self.with_groups(cx, |shard, _, _, env| {
                     shard.coordinator().consumer_heartbeat(request, &heartbeat, env);
                 })?;
@@ -555,34 +580,34 @@ impl Broker {
                     require_stable: !cx.has_bug(Bug::UnstableOffsetIsUsed),
                     partitions: Some(&[OffsetToFetch {
                         topic: "input",
-                        topic_id: INPUT,
+                        topic_id: INPUT_TOPIC,
                         partition,
                     }]),
                 };
-                let request = self.coordinators.track(call, "", cx);
+                let request = self.coordinators.register_request(reply_to, "", cx);
                 self.with_groups(cx, |shard, _, _, env| {
                     shard.coordinator().fetch_offsets(request, &fetch, env);
                 })?;
             }
         }
-        self.poll_shard(OFFSETS, cx);
+        self.poll_shard(OFFSETS_PARTITION, cx);
         Ok(())
     }
 
     pub(super) fn serve_transaction(
         &mut self,
-        call: Call,
+        reply_to: ReplyTo,
         transactional_id: &str,
         request: &TransactionRequest,
         cx: &mut Context,
     ) -> Result<(), ErrorCode> {
         let (id, client_version) =
-            (transaction_partition(transactional_id), cx.plan.transaction_version);
-        let key = self.coordinators.track(call, "", cx);
+            (transaction_partition(transactional_id), cx.scenario.transaction_version);
+        let request_id = self.coordinators.register_request(reply_to, "", cx);
         let verified = self.with_transactions(id, cx, |shard, _, _, env| {
             let coordinator = shard.coordinator();
             match *request {
-                TransactionRequest::Init => {
+                TransactionRequest::InitProducerId => {
                     let init = InitProducerId {
                         transactional_id,
                         timeout_ms: 3_000,
@@ -590,7 +615,7 @@ impl Broker {
                         keep_prepared: false,
                         expected: None,
                     };
-                    coordinator.init_producer_id(key, &init, env);
+                    coordinator.init_producer_id(request_id, &init, env);
                 }
                 TransactionRequest::AddPartitions { producer, ref partitions, verify_only } => {
                     let partitions = partitions.iter().map(|it| TopicPartitions {
@@ -603,18 +628,18 @@ impl Broker {
                     if verify_only {
                         return Some(coordinator.verify_one(&add));
                     }
-                    coordinator.add_partitions(key, &add, env);
+                    coordinator.add_partitions(request_id, &add, env);
                 }
-                TransactionRequest::End { producer, commit } => {
+                TransactionRequest::EndTxn { producer, commit } => {
                     let end = EndTransaction { transactional_id, producer, commit, client_version };
-                    coordinator.end_transaction(key, &end, env);
+                    coordinator.end_transaction(request_id, &end, env);
                 }
             }
             None
         })?;
         if let Some(verified) = verified {
             let response = TransactionResponse::AddPartitions(verified);
-            let output = TransactionOutput::Respond { request: key, response };
+            let output = TransactionOutput::Respond { request: request_id, response };
             self.execute_transaction_output(id, output, cx);
         }
         self.poll_shard(id, cx);

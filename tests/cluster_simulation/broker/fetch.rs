@@ -1,8 +1,9 @@
-//! Fetch requests: served from a fetch session cache with change tracking, and sent as a follower.
+//! Fetch requests: served from a fetch session cache that reads only changed partitions (change
+//! tracking), and sent as a follower.
 
-use super::{Broker, Sent};
+use super::{Broker, InFlightRequest};
 use crate::coverage::RareState;
-use crate::network::{Call, Context, FETCH_VERSION, Node, Reply, Request};
+use crate::network::{Context, FETCH_VERSION, Node, Reply, ReplyTo, Request};
 use kafka_coordination::broker::{
     FetchOrigin, FetchResult, FollowerUpdate, IsolationLevel, ListOffsetsQuery, PartitionChange,
     ReplicaFetch,
@@ -22,10 +23,10 @@ use kafka_protocol::messages::{
     FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse,
 };
 
-/// A fetch between its request and its response.
+/// A fetch that is being served or waits in the purgatory.
 pub(super) struct DelayedFetch {
     pub(super) deadline: Monotonic,
-    call: Call,
+    reply_to: ReplyTo,
     context: FetchContext,
     origin: FetchOrigin,
     /// The follower's id and broker epoch, until the first read.
@@ -34,12 +35,17 @@ pub(super) struct DelayedFetch {
 }
 
 impl Broker {
-    pub(super) fn serve_fetch(&mut self, call: Call, request: &FetchRequest, cx: &mut Context) {
+    pub(super) fn serve_fetch(
+        &mut self,
+        reply_to: ReplyTo,
+        request: &FetchRequest,
+        cx: &mut Context,
+    ) {
         let request = &*super::bugs::fetch_request(request, cx);
         let origin = fetch_origin(request, FETCH_VERSION);
         let sender = FetchSender { profile: origin.profile(), principal: 0 };
         let context = with_request(request, FETCH_VERSION, sender, |request| {
-            self.cache.begin(request, self.loader.image(), cx.now)
+            self.fetch_sessions.begin(request, self.loader.image(), cx.now)
         });
         let follower = (replica_id(request, FETCH_VERSION), request.replica_state.replica_epoch);
         let registered = self.loader.image().broker(follower.0).map(BrokerRegistration::epoch);
@@ -47,12 +53,15 @@ impl Broker {
         cx.coverage.reach_if(context.kind() == ContextKind::Error, RareState::FetchSessionError);
         let deadline = cx.now.saturating_add(request.max_wait_ms.into());
         let follower = Some(follower).filter(|(id, _)| *id >= 0);
-        self.read(DelayedFetch { deadline, call, context, origin, follower, is_woken: false }, cx);
+        self.read(
+            DelayedFetch { deadline, reply_to, context, origin, follower, is_woken: false },
+            cx,
+        );
     }
 
-    pub(super) fn wake_fetches(&mut self, change: &PartitionChange) {
+    pub(super) fn wake_delayed_fetches(&mut self, change: &PartitionChange) {
         let fetches = &mut self.delayed_fetches;
-        change.mark(&mut self.cache, |marked| {
+        change.mark(&mut self.fetch_sessions, |marked| {
             for fetch in fetches.iter_mut() {
                 fetch.is_woken |=
                     marked.is_waiting && fetch.context.session_id() == marked.session_id;
@@ -75,7 +84,7 @@ impl Broker {
     }
 
     fn read(&mut self, mut fetch: DelayedFetch, cx: &mut Context) {
-        let visited = self.cache.visit(&fetch.context).map(|it| {
+        let to_read = self.fetch_sessions.visit(&fetch.context).map(|it| {
             (
                 it.slot,
                 TopicIdPartition::new(it.topic_id, it.partition),
@@ -83,12 +92,12 @@ impl Broker {
                 it.params,
             )
         });
-        let visited: Vec<_> = visited.collect();
-        let has_skipped = visited.len() < fetch.context.partition_count();
+        let to_read: Vec<_> = to_read.collect();
+        let has_skipped = to_read.len() < fetch.context.partition_count();
         cx.coverage
             .reach_if(has_skipped && fetch.follower.is_some(), RareState::IdlePartitionSkipped);
         let (mut reads, mut results) = (Vec::new(), Vec::new());
-        for (slot, id, is_resolved, params) in visited {
+        for (slot, id, is_resolved, params) in to_read {
             let result = match fetch.follower {
                 _ if !is_resolved => FetchResult::failed(ErrorCode::UnknownTopicId),
                 Some(follower) => self.read_with_bugs(id, &fetch.origin, follower, params, cx),
@@ -107,14 +116,18 @@ impl Broker {
             return self.delayed_fetches.push(fetch);
         }
         let wants_session = fetch.context.kind() == ContextKind::Full;
-        let head = self.cache.finish(fetch.context, &mut reads, &mut cx.rng.0, cx.now);
-        cx.coverage.reach_if(wants_session && head.session_id == 0, RareState::FetchWithoutSession);
-        let mut response = ResponseBuilder::of(FETCH_VERSION, &head);
+        let response_header =
+            self.fetch_sessions.finish(fetch.context, &mut reads, &mut cx.rng.0, cx.now);
+        cx.coverage.reach_if(
+            wants_session && response_header.session_id == 0,
+            RareState::FetchWithoutSession,
+        );
+        let mut response = ResponseBuilder::of(FETCH_VERSION, &response_header);
         for ((id, result), _) in results.into_iter().zip(reads).filter(|it| it.1.is_included()) {
             let data = partition_data(id.partition, &result);
             response.push(id.topic_id, "", data.with_records(result.records.map(Into::into)));
         }
-        self.respond(fetch.call, Ok(Reply::Fetch(response.finish())), cx);
+        self.respond(fetch.reply_to, Ok(Reply::Fetch(response.finish())), cx);
     }
 
     pub(super) fn read_partition(
@@ -136,7 +149,7 @@ impl Broker {
 
     pub(super) fn serve_list_offsets(
         &mut self,
-        call: Call,
+        reply_to: ReplyTo,
         request: &ListOffsetsRequest,
         cx: &mut Context,
     ) {
@@ -159,14 +172,19 @@ impl Broker {
         };
         let topic = ListOffsetsTopicResponse::default().with_partitions(vec![data]);
         let response = ListOffsetsResponse::default().with_topics(vec![topic]);
-        self.respond(call, Ok(Reply::ListOffsets(response)), cx);
+        self.respond(reply_to, Ok(Reply::ListOffsets(response)), cx);
     }
 
     pub(super) fn send_fetch(&mut self, leader_id: i32, cx: &mut Context) {
         let (fetch, request) =
             replica_fetch_request(&mut self.replication, leader_id, FETCH_VERSION, cx.now).unwrap();
-        self.remember_positions(leader_id, cx);
-        self.send(Node::Broker(leader_id), Request::Fetch(request.into()), Sent::Fetch(fetch), cx);
+        self.record_fetch_positions(leader_id, cx);
+        self.send(
+            Node::Broker(leader_id),
+            Request::Fetch(request.into()),
+            InFlightRequest::Fetch(fetch),
+            cx,
+        );
     }
 
     pub(super) fn receive_fetch(
@@ -192,7 +210,7 @@ impl Broker {
         let log = self.logs.get_mut(&update.id()).unwrap();
         let storage = self.disk.logs.get_mut(&update.id()).unwrap();
         cx.coverage.reach(match update.operation() {
-            _ if storage.is_full => RareState::FollowerDiskFull,
+            _ if storage.is_disk_full => RareState::FollowerDiskFull,
             LogOperation::Append { .. } => RareState::FetchedBatchAppended,
             LogOperation::Truncate { end_offset } if end_offset == log.end_offset() => {
                 RareState::TruncationOfEmptyEpoch

@@ -9,8 +9,8 @@ pub(crate) use bugs::{BUGS, Bug};
 
 use crate::checker::Invariant;
 use crate::coverage::RareState;
-use crate::network::{Call, Context, Event, Node, Reply, Request, Response};
-use crate::plan::{REPLICA_LAG_MAX_MS, REQUEST_TIMEOUT_MS};
+use crate::network::{Context, Event, Node, Reply, ReplyTo, Request, Response};
+use crate::scenario::{REPLICA_LAG_MAX_MS, REQUEST_TIMEOUT_MS};
 use crate::storage::{Storage, checksum};
 use coordinators::{Coordinators, Write};
 use fetch::DelayedFetch;
@@ -48,20 +48,20 @@ pub(crate) struct Disk {
     pub(crate) clean_shutdown: Option<CleanShutdown>,
 }
 
-/// A request that this broker has sent.
-enum Sent {
+/// A request that this broker has sent, with the state that is needed to handle its response.
+enum InFlightRequest {
     Register(RequestId),
     Heartbeat(RequestId),
     AlterPartition(AlterPartitionRequest),
     Fetch(ReplicaFetch),
     ListOffsets(ReplicaListOffsets),
-    Admission(Call, Write, Admission),
+    Verification(ReplyTo, Write, Admission),
     Marker { from: TopicIdPartition, epoch: i32, mark: MarkId, partition: TopicPartition },
 }
 
 /// An `acks=all` write that waits for replication.
 struct DelayedWrite {
-    call: Call,
+    reply_to: ReplyTo,
     id: TopicIdPartition,
     last_offset: i64,
     checksum: u32,
@@ -84,14 +84,14 @@ pub(crate) struct Broker {
     last_update: Option<ImageUpdate>,
     replication: Replication,
     logs: BTreeMap<TopicIdPartition, PartitionLog>,
-    cache: FetchCache,
+    fetch_sessions: FetchCache,
     coordinators: Coordinators,
-    sent: BTreeMap<u64, Sent>,
+    in_flight: BTreeMap<u64, InFlightRequest>,
     delayed_writes: BTreeMap<RequestId, DelayedWrite>,
     delayed_fetches: Vec<DelayedFetch>,
     /// The earliest timer that is scheduled.
     timer: Option<Monotonic>,
-    bugs: bugs::State,
+    bugs: bugs::BugState,
 }
 
 impl Broker {
@@ -108,9 +108,12 @@ impl Broker {
         config.replica_lag_time_max_ms = REPLICA_LAG_MAX_MS;
         config.replica_fetch_backoff_ms = 80;
         config.replica_fetch_wait_max_ms = 250;
-        config.replica_fetch_max_bytes = cx.plan.fetch_max_bytes;
-        let cache = CacheConfig::default().with_change_tracking(ChangeTracking::On);
-        let cache = cache.with_slots(cx.plan.session_slots).unwrap().with_eviction_ms(2_000);
+        config.replica_fetch_max_bytes = cx.scenario.fetch_max_bytes;
+        let cache_config = CacheConfig::default().with_change_tracking(ChangeTracking::On);
+        let cache_config = cache_config
+            .with_slots(cx.scenario.fetch_session_slots)
+            .unwrap()
+            .with_eviction_ms(2_000);
 
         cx.schedule(cx.now, Node::Broker(id), Event::Metadata);
         Self {
@@ -128,13 +131,13 @@ impl Broker {
             last_update: None,
             replication: Replication::new(config, id, 0, cx.now).unwrap(),
             logs: BTreeMap::new(),
-            cache: FetchCache::new(cache.unwrap()),
+            fetch_sessions: FetchCache::new(cache_config.unwrap()),
             coordinators: Coordinators::default(),
-            sent: BTreeMap::new(),
+            in_flight: BTreeMap::new(),
             delayed_writes: BTreeMap::new(),
             delayed_fetches: Vec::new(),
             timer: None,
-            bugs: bugs::State::default(),
+            bugs: bugs::BugState::default(),
         }
     }
 
@@ -173,7 +176,7 @@ impl Broker {
         for (id, storage) in &mut self.disk.logs {
             let last = cx.checker.committed_offset(*id) - 1;
             let before = storage.batch_at(last);
-            storage.lose_tail(&mut cx.rng);
+            storage.lose_unflushed_batches(&mut cx.rng);
             cx.coverage
                 .reach_if(storage.batch_at(last) != before, RareState::CommittedRecordsLostInCrash);
         }
@@ -190,7 +193,7 @@ impl Broker {
         if let Some(at) = self.restart_at {
             if at <= cx.now {
                 *self = Self::start(self.id, mem::take(&mut self.disk), cx);
-                self.plant_stale_epoch(cx);
+                self.inject_stale_broker_epoch(cx);
             }
             return;
         }
@@ -198,14 +201,18 @@ impl Broker {
             return cx.schedule(self.paused_until, self.node(), event);
         }
         for storage in self.disk.logs.values_mut() {
-            storage.is_full = cx.now < self.disk_full_until;
+            storage.is_disk_full = cx.now < self.disk_full_until;
         }
         match event {
-            Event::Request(call, request) if self.is_serving() => self.serve(call, request, cx),
-            Event::Request(call, _) => self.respond(call, Err(ErrorCode::NetworkException), cx),
+            Event::Request(reply_to, request) if self.is_serving() => {
+                self.serve(reply_to, request, cx);
+            }
+            Event::Request(reply_to, _) => {
+                self.respond(reply_to, Err(ErrorCode::NetworkException), cx);
+            }
             Event::Response(id, response) => {
-                let Some(sent) = self.sent.remove(&id) else { return };
-                self.receive(sent, response, cx);
+                let Some(in_flight) = self.in_flight.remove(&id) else { return };
+                self.receive(in_flight, response, cx);
             }
             Event::Timer => {
                 self.timer.take_if(|at| *at <= cx.now);
@@ -225,12 +232,12 @@ impl Broker {
         Node::Broker(self.id)
     }
 
-    fn respond(&self, call: Call, response: Response, cx: &mut Context) {
-        cx.respond(self.node(), call, response);
+    fn respond(&self, reply_to: ReplyTo, response: Response, cx: &mut Context) {
+        cx.respond(self.node(), reply_to, response);
     }
 
-    fn send(&mut self, to: Node, request: Request, sent: Sent, cx: &mut Context) {
-        self.sent.insert(cx.call(self.node(), to, request), sent);
+    fn send(&mut self, to: Node, request: Request, in_flight: InFlightRequest, cx: &mut Context) {
+        self.in_flight.insert(cx.send_request(self.node(), to, request), in_flight);
     }
 
     fn write_high_watermarks(&mut self) {
@@ -258,7 +265,7 @@ impl Broker {
         self.lifecycle.handle_update(&update, cx.now);
         self.last_update = Some(update);
         if count < unread {
-            let at = cx.random_time(1, 3 * cx.plan.latency_ms);
+            let at = cx.random_time(1, 3 * cx.scenario.latency_ms);
             cx.schedule(at, self.node(), Event::Metadata);
         }
     }
@@ -267,10 +274,13 @@ impl Broker {
         let steps = self.replication.apply(update, cx.now);
         // A changed broker registration may advance a high watermark in a leader epoch that one of
         // the steps then ends.
-        self.observe(cx);
+        self.check_local_replicas(cx);
         let incarnation = update.image().broker(self.id).map(BrokerRegistration::incarnation_id);
         if !steps.is_empty() && incarnation != Some(self.lifecycle.registration().incarnation_id) {
-            cx.checker.fail(Invariant::Cm12, format!("broker {} executes {steps:?}", self.id));
+            cx.checker.fail(
+                Invariant::NoStaleMetadataImage,
+                format!("broker {} executes {steps:?}", self.id),
+            );
         }
         for step in steps {
             self.execute_step(step, update, cx);
@@ -313,27 +323,32 @@ impl Broker {
         self.logs.insert(id, log);
     }
 
-    fn serve(&mut self, call: Call, request: Request, cx: &mut Context) {
+    fn serve(&mut self, reply_to: ReplyTo, request: Request, cx: &mut Context) {
         let served = match request {
-            Request::Fetch(request) => return self.serve_fetch(call, &request, cx),
-            Request::ListOffsets(request) => return self.serve_list_offsets(call, &request, cx),
-            Request::Produce { id, acks, transactional_id, records } => {
-                self.admit(call, transactional_id, Write::Produce { id, acks, records }, cx)
+            Request::Fetch(request) => return self.serve_fetch(reply_to, &request, cx),
+            Request::ListOffsets(request) => {
+                return self.serve_list_offsets(reply_to, &request, cx);
             }
+            Request::Produce { id, acks, transactional_id, records } => self.verify_and_write(
+                reply_to,
+                transactional_id,
+                Write::Produce { id, acks, records },
+                cx,
+            ),
             Request::DeleteRecords { id, offset } => self.delete_records(id, offset, cx),
-            Request::WriteMarker { id, marker } => self.write_marker(call, id, &marker, cx),
+            Request::WriteMarker { id, marker } => self.write_marker(reply_to, id, &marker, cx),
             Request::Transaction { transactional_id, request } => {
-                self.serve_transaction(call, transactional_id, &request, cx)
+                self.serve_transaction(reply_to, transactional_id, &request, cx)
             }
-            Request::Group(request) => self.serve_group(call, request, cx),
+            Request::Group(request) => self.serve_group(reply_to, request, cx),
             other => panic!("{other:?}"),
         };
         if let Err(error) = served {
-            self.respond(call, Err(error), cx);
+            self.respond(reply_to, Err(error), cx);
         }
     }
 
-    fn receive(&mut self, sent: Sent, response: Response, cx: &mut Context) {
+    fn receive(&mut self, in_flight: InFlightRequest, response: Response, cx: &mut Context) {
         macro_rules! expect {
             ($variant:path) => {
                 response.map(|reply| match reply {
@@ -342,19 +357,19 @@ impl Broker {
                 })
             };
         }
-        match sent {
-            Sent::Register(request) => {
-                let epoch = expect!(Reply::Registered);
+        match in_flight {
+            InFlightRequest::Register(request) => {
+                let epoch = expect!(Reply::BrokerEpoch);
                 self.lifecycle.handle_registration_response(request, epoch, cx.now);
             }
-            Sent::Heartbeat(request) => {
+            InFlightRequest::Heartbeat(request) => {
                 self.lifecycle.handle_heartbeat_response(
                     request,
                     expect!(Reply::Heartbeat),
                     cx.now,
                 );
             }
-            Sent::AlterPartition(request) => {
+            InFlightRequest::AlterPartition(request) => {
                 let is_lost = cx.now < self.alter_partition_lost_until;
                 let results = if is_lost {
                     Err(ErrorCode::NetworkException)
@@ -364,21 +379,21 @@ impl Broker {
                 let results = bugs::alter_partition_results(&request, results, cx);
                 self.replication.handle_alter_partition_response(request.id, results, cx.now);
             }
-            Sent::Fetch(fetch) => self.receive_fetch(fetch, expect!(Reply::Fetch), cx),
-            Sent::ListOffsets(request) => {
+            InFlightRequest::Fetch(fetch) => self.receive_fetch(fetch, expect!(Reply::Fetch), cx),
+            InFlightRequest::ListOffsets(request) => {
                 let result = expect!(Reply::ListOffsets).and_then(|it| list_offsets_result(&it));
                 let update = self.replication.handle_list_offsets_response(request, result, cx.now);
                 self.update_log(update, cx);
             }
-            Sent::Admission(call, write, admission) => {
+            InFlightRequest::Verification(reply_to, write, admission) => {
                 let code = response.err().unwrap_or(ErrorCode::None);
                 if let Err(error) =
-                    self.handle_admission_response(call, &write, admission, code, cx)
+                    self.handle_verification_response(reply_to, &write, admission, code, cx)
                 {
-                    self.respond(call, Err(error), cx);
+                    self.respond(reply_to, Err(error), cx);
                 }
             }
-            Sent::Marker { from, epoch, mark, partition } => {
+            InFlightRequest::Marker { from, epoch, mark, partition } => {
                 self.handle_marker_response(from, epoch, mark, &partition, &response, cx);
             }
         }
@@ -386,27 +401,27 @@ impl Broker {
 
     fn produce(
         &mut self,
-        call: Call,
+        reply_to: ReplyTo,
         (id, acks, records): (TopicIdPartition, i16, &[u8]),
         admitted: Option<Admitted>,
         cx: &mut Context,
     ) -> Result<(), ErrorCode> {
         let (version, time) = (coordinators::produce_version(cx), cx.time());
         let batch = LogValidator::default().validate(records, version, time, &mut |_, _| None);
-        self.append(call, id, acks, Some(checksum(records)), cx, |log, storage| {
+        self.append(reply_to, id, acks, Some(checksum(records)), cx, |log, storage| {
             log.append(&batch?, admitted, time, |batch| storage.push(batch.parts().concat()))
         })
     }
 
     fn append_marker(
         &mut self,
-        call: Call,
+        reply_to: ReplyTo,
         id: TopicIdPartition,
         marker: &TransactionMarker,
         cx: &mut Context,
     ) -> Result<(), ErrorCode> {
         let time = cx.time();
-        self.append(call, id, -1, None, cx, |log, storage| {
+        self.append(reply_to, id, -1, None, cx, |log, storage| {
             log.append_marker(marker, time, |batch| storage.push(batch.parts().concat()))
         })
     }
@@ -414,7 +429,7 @@ impl Broker {
     /// Appends to a data partition. `checksum` is the checksum of the client's batch.
     fn append(
         &mut self,
-        call: Call,
+        reply_to: ReplyTo,
         id: TopicIdPartition,
         acks: i16,
         checksum: Option<u32>,
@@ -442,33 +457,37 @@ impl Broker {
                 .reach_if(last_offset >= log.high_watermark(), RareState::UncommittedDuplicate);
         }
         if acks == Acks::Leader {
-            self.respond(call, Ok(Reply::Done), cx);
+            self.respond(reply_to, Ok(Reply::Done), cx);
         } else {
             let checksum =
                 checksum.unwrap_or_else(|| storage.batch_at(last_offset).unwrap().checksum);
-            self.delayed_writes.insert(request, DelayedWrite { call, id, last_offset, checksum });
+            self.delayed_writes
+                .insert(request, DelayedWrite { reply_to, id, last_offset, checksum });
         }
         Ok(())
     }
 
     fn complete_write(&mut self, request: RequestId, error: ErrorCode, cx: &mut Context) {
         let Some(write) = self.delayed_writes.remove(&request) else { return };
-        let DelayedWrite { call, id, last_offset, checksum } = write;
+        let DelayedWrite { reply_to, id, last_offset, checksum } = write;
         match error {
             ErrorCode::None => {
-                self.observe(cx);
+                self.check_local_replicas(cx);
                 let committed = cx.checker.committed_at(id, last_offset).map(|it| it.checksum);
                 if committed != Some(checksum) && last_offset >= cx.checker.max_log_start_offset(id)
                 {
-                    cx.checker.fail(Invariant::Pr13, format!("offset {last_offset} of {id:?}"));
+                    cx.checker.fail(
+                        Invariant::AcknowledgedWriteIsCommitted,
+                        format!("offset {last_offset} of {id:?}"),
+                    );
                 }
-                return self.respond(call, Ok(Reply::Done), cx);
+                return self.respond(reply_to, Ok(Reply::Done), cx);
             }
             ErrorCode::RequestTimedOut => cx.coverage.reach(RareState::WriteTimedOut),
             ErrorCode::NotLeaderOrFollower => cx.coverage.reach(RareState::WriteFailedByNewLeader),
             _ => cx.coverage.reach(RareState::TopicDeletedDuringDelayedWrite),
         }
-        self.respond(call, Err(error), cx);
+        self.respond(reply_to, Err(error), cx);
     }
 
     fn delete_records(
@@ -494,7 +513,7 @@ impl Broker {
             }
         }
         self.acknowledge_early(cx);
-        self.observe(cx);
+        self.check_local_replicas(cx);
         let deadlines = [self.lifecycle.next_deadline(), self.replication.next_deadline()];
         let deadlines = deadlines.into_iter().flatten().chain(self.coordinators.deadlines());
         let next = deadlines.chain(self.delayed_fetches.iter().map(|it| it.deadline)).min();
@@ -508,11 +527,11 @@ impl Broker {
         match effect {
             LifecycleEffect::Register { request } => {
                 let message = Request::Register(Box::new(self.lifecycle.registration().clone()));
-                self.send(Node::Controller, message, Sent::Register(request), cx);
+                self.send(Node::Controller, message, InFlightRequest::Register(request), cx);
             }
             LifecycleEffect::Heartbeat { request, heartbeat } => {
                 let message = Request::Heartbeat(heartbeat);
-                self.send(Node::Controller, message, Sent::Heartbeat(request), cx);
+                self.send(Node::Controller, message, InFlightRequest::Heartbeat(request), cx);
             }
             LifecycleEffect::Entered(BrokerState::Recovery) => {
                 self.replication.set_broker_epoch(self.lifecycle.epoch().unwrap());
@@ -538,17 +557,23 @@ impl Broker {
             }
             ReplicationEffect::AlterPartition(request) => {
                 self.resolve_proposals_early(&request, cx);
-                let (message, sent) = (request.clone(), Sent::AlterPartition(request));
+                let (message, in_flight) =
+                    (request.clone(), InFlightRequest::AlterPartition(request));
                 let is_lost =
                     cx.now < self.alter_partition_lost_until && !self.loses_only_responses;
                 // The fault injector never responds, so a request that is sent to it is lost.
                 let to = if is_lost { Node::FaultInjector } else { Node::Controller };
-                self.send(to, Request::AlterPartition(message), sent, cx);
+                self.send(to, Request::AlterPartition(message), in_flight, cx);
             }
             ReplicationEffect::Fetch { leader_id } => self.send_fetch(leader_id, cx),
             ReplicationEffect::ListOffsets(request) => {
                 let message = Request::ListOffsets(list_offsets_request(&request));
-                self.send(Node::Broker(request.leader_id), message, Sent::ListOffsets(request), cx);
+                self.send(
+                    Node::Broker(request.leader_id),
+                    message,
+                    InFlightRequest::ListOffsets(request),
+                    cx,
+                );
             }
             ReplicationEffect::UpdateLog(update) => self.update_log(Some(update), cx),
             other => panic!("{other:?}"),
@@ -556,7 +581,7 @@ impl Broker {
     }
 
     fn handle_partition_change(&mut self, change: &PartitionChange, cx: &mut Context) {
-        self.wake_fetches(change);
+        self.wake_delayed_fetches(change);
         let Some(partition) = self.replication.manager().find(change.id) else { return };
         let storage = self.disk.logs.get_mut(&change.id).unwrap();
         if change.changes.leader_epochs {
@@ -568,11 +593,11 @@ impl Broker {
         self.poll_shard(change.id, cx);
     }
 
-    /// Passes each replica to the checker, which compares it with the committed log.
-    fn observe(&mut self, cx: &mut Context) {
+    /// Passes each replica to the invariant checker, which compares it with the committed log.
+    fn check_local_replicas(&mut self, cx: &mut Context) {
         for partition in self.replication.manager().partitions() {
             let storage = self.disk.logs.get_mut(&partition.id()).unwrap();
-            cx.checker.observe(self.id, partition, storage);
+            cx.checker.check_replica(self.id, partition, storage);
         }
     }
 }

@@ -6,8 +6,8 @@ mod verifier;
 
 use crate::checker::Invariant;
 use crate::controller::Controller;
-use crate::network::{Context, Event, FETCH_VERSION, Node, Request, START};
-use crate::plan::{INPUT_PARTITIONS, Workload};
+use crate::network::{Context, Event, FETCH_VERSION, Node, Request, START_TIME};
+use crate::scenario::{INPUT_PARTITIONS, Workload};
 use kafka_coordination::TopicIdPartition;
 use kafka_coordination::fetch::{FetchParams, FetcherSession, PartitionRequest};
 use kafka_coordination::producer::{BatchHeader, RecordBatch, encode_records};
@@ -21,7 +21,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::iter;
 use verifier::Verifier;
 
-/// The transaction outcomes that the processors have seen, by transaction serial number.
+/// The transaction outcomes that the consume-transform-produce clients ([`Processor`]) have seen,
+/// by transaction serial number.
 #[derive(Default)]
 struct TransactionHistory {
     commit_requested: BTreeSet<u64>,
@@ -49,11 +50,11 @@ impl Clients {
             Connection { node, leaders: BTreeMap::new() }
         };
         let (mut producers, mut processors, mut verifier) = (Vec::new(), Vec::new(), None);
-        for partition in 0..cx.plan.event_partitions {
+        for partition in 0..cx.scenario.event_partitions {
             producers
                 .extend([-1, 1].map(|acks| Producer::for_events_topic(node(cx), partition, acks)));
         }
-        if cx.plan.workload == Workload::ExactlyOnce {
+        if cx.scenario.workload == Workload::ExactlyOnce {
             producers
                 .extend((0..INPUT_PARTITIONS).map(|it| Producer::for_input_topic(node(cx), it)));
             processors.extend(["a", "b", "c"].map(|id| Processor::new(node(cx), id)));
@@ -109,9 +110,10 @@ impl Clients {
     }
 
     /// Checks, once all work is finished, that each acknowledged transaction is in the output.
-    pub(crate) fn check_end(&self, cx: &mut Context) {
+    pub(crate) fn check_final_output(&self, cx: &mut Context) {
         if let Some(verifier) = &self.verifier
-            && let Some(lost) = self.history.commit_acknowledged.difference(&verifier.seen).next()
+            && let Some(lost) =
+                self.history.commit_acknowledged.difference(&verifier.consumed_transactions).next()
         {
             cx.checker.fail(Invariant::NoLoss, format!("transaction {lost} is not in the output"));
         }
@@ -137,7 +139,7 @@ impl Connection {
         let leader = self.leaders.get(&id).copied().or(current);
         self.leaders.extend(leader.map(|leader| (id, leader)));
         // Without a leader the request times out.
-        cx.call(self.node, leader.map_or(Node::FaultInjector, Node::Broker), request)
+        cx.send_request(self.node, leader.map_or(Node::FaultInjector, Node::Broker), request)
     }
 }
 
@@ -154,12 +156,12 @@ fn batch(
         producer_epoch: producer.epoch,
         base_sequence: sequence,
         is_transactional: in_transaction,
-        ..BatchHeader::new(START)
+        ..BatchHeader::new(START_TIME)
     };
     encode_records(header, iter::repeat_n((&b""[..], Some(value)), count)).unwrap()
 }
 
-/// The next `read_committed` request of a session with one partition.
+/// Builds the next `read_committed` request of a fetch session with one partition.
 fn fetch_request(
     session: &mut FetcherSession,
     id: TopicIdPartition,
@@ -173,7 +175,7 @@ fn fetch_request(
     Request::Fetch(RequestBuilder::of(FETCH_VERSION, &builder.build(), message).finish().into())
 }
 
-/// The whole batches of a fetched partition.
+/// Returns the complete batches of a fetched partition, without a trailing partial batch.
 fn batches(data: &PartitionData) -> impl Iterator<Item = RecordBatch<'_>> {
     let mut bytes = data.records.as_deref().unwrap_or(&[]);
     iter::from_fn(move || {

@@ -1,5 +1,5 @@
-//! A member of a consumer group that copies each record of its input partitions to the output, and
-//! commits its offset in the same transaction.
+//! A consume-transform-produce client: a consumer group member that copies each record of its input
+//! partitions to the output topic, and commits its offset in the same transaction.
 
 use super::{Connection, TransactionHistory, batch, batches, fetch_request};
 use crate::broker::Bug;
@@ -10,7 +10,10 @@ use crate::network::{
     Context, Event, GroupRequest, Member, OffsetCommit, Reply, Request, Response,
     TransactionRequest,
 };
-use crate::plan::{INPUT_RECORDS, OFFSETS, OUTPUT, TRANSACTION_PARTITIONS, TRANSACTIONS};
+use crate::scenario::{
+    INPUT_RECORDS, OFFSETS_PARTITION, OUTPUT_PARTITION, TRANSACTION_PARTITIONS,
+    TRANSACTION_STATE_TOPIC,
+};
 use kafka_coordination::fetch::FetcherSession;
 use kafka_coordination::transaction::ProducerKey;
 use kafka_coordination::{ErrorCode, Monotonic, TopicIdPartition, TopicPartition, partition_of};
@@ -21,16 +24,17 @@ const HEARTBEAT_INTERVAL_MS: i64 = 250;
 /// The next request of the processor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
-    Init,
+    InitProducerId,
     /// Between two transactions.
     Idle,
-    /// Holds the highest acknowledged offset and the coordinator epoch as of the first attempt.
+    /// Holds the highest acknowledged offset and the group coordinator's epoch as of the first
+    /// attempt.
     FetchOffset(i64, i32),
     FetchInput,
     AddPartitions,
     Produce,
     CommitOffset,
-    End {
+    EndTxn {
         commit: bool,
     },
 }
@@ -43,9 +47,10 @@ pub(super) struct Processor {
     producer: ProducerKey,
     sequence: i32,
     step: Step,
-    call: Option<u64>,
-    step_at: Monotonic,
-    /// The record that the current transaction copies, and the transaction's serial number.
+    in_flight_request: Option<u64>,
+    next_step_at: Monotonic,
+    /// The partition and offset of the record that the current transaction copies, and the
+    /// transaction's serial number.
     input: TopicIdPartition,
     offset: i64,
     serial: u64,
@@ -57,8 +62,8 @@ pub(super) struct Processor {
     assigned: Vec<TopicIdPartition>,
     /// The partitions in use. A revoked partition stays here until the open transaction has ended.
     owned: Vec<TopicIdPartition>,
-    heartbeat: Option<u64>,
-    heartbeat_at: Monotonic,
+    in_flight_heartbeat: Option<u64>,
+    next_heartbeat_at: Monotonic,
 }
 
 impl Processor {
@@ -69,18 +74,18 @@ impl Processor {
             transactional_id,
             producer: ProducerKey::new(-1, -1),
             sequence: 0,
-            step: Step::Init,
-            call: None,
-            step_at: Monotonic::from_millis(0),
-            input: OUTPUT,
+            step: Step::InitProducerId,
+            in_flight_request: None,
+            next_step_at: Monotonic::from_millis(0),
+            input: OUTPUT_PARTITION,
             offset: 0,
             serial: 0,
             finished: Vec::new(),
             member: Member { id: String::new(), epoch: 0 },
             assigned: Vec::new(),
             owned: Vec::new(),
-            heartbeat: None,
-            heartbeat_at: Monotonic::from_millis(0),
+            in_flight_heartbeat: None,
+            next_heartbeat_at: Monotonic::from_millis(0),
         }
     }
 
@@ -92,7 +97,8 @@ impl Processor {
     /// Restarts as a new member, without ending the transaction or leaving the group.
     pub(super) fn restart(&mut self, cx: &mut Context) {
         cx.checker.owned.remove(&mem::take(&mut self.member.id));
-        (self.member.epoch, self.heartbeat, self.call, self.step) = (0, None, None, Step::Init);
+        (self.member.epoch, self.in_flight_heartbeat, self.in_flight_request, self.step) =
+            (0, None, None, Step::InitProducerId);
         self.assigned.clear();
         self.owned.clear();
         cx.schedule(cx.now, self.connection.node, Event::Timer);
@@ -108,34 +114,37 @@ impl Processor {
         if cx.now < self.paused_until {
             return cx.schedule(self.paused_until, self.connection.node, event);
         }
-        if let Event::Response(call, response) = event {
-            if response.is_err() && [self.heartbeat, self.call].contains(&Some(call)) {
+        if let Event::Response(correlation_id, response) = event {
+            if response.is_err()
+                && [self.in_flight_heartbeat, self.in_flight_request]
+                    .contains(&Some(correlation_id))
+            {
                 self.connection.leaders.clear();
             }
-            if self.heartbeat.take_if(|it| *it == call).is_some() {
-                self.heartbeat_at =
+            if self.in_flight_heartbeat.take_if(|it| *it == correlation_id).is_some() {
+                self.next_heartbeat_at =
                     cx.random_time(HEARTBEAT_INTERVAL_MS / 2, HEARTBEAT_INTERVAL_MS);
-                cx.schedule(self.heartbeat_at, self.connection.node, Event::Timer);
+                cx.schedule(self.next_heartbeat_at, self.connection.node, Event::Timer);
                 self.receive_heartbeat(response, cx);
-            } else if self.call.take_if(|it| *it == call).is_some() {
+            } else if self.in_flight_request.take_if(|it| *it == correlation_id).is_some() {
                 self.receive(response, history, cx);
             } else {
                 return;
             }
         }
-        if matches!(self.step, Step::Init | Step::Idle) {
+        if matches!(self.step, Step::InitProducerId | Step::Idle) {
             self.owned.clone_from(&self.assigned);
         }
-        self.publish_ownership(cx);
-        if self.heartbeat.is_none() && self.heartbeat_at <= cx.now {
+        self.report_owned_partitions(cx);
+        if self.in_flight_heartbeat.is_none() && self.next_heartbeat_at <= cx.now {
             self.send_heartbeat(controller, cx);
         }
-        if self.call.is_none() && self.step_at <= cx.now {
+        if self.in_flight_request.is_none() && self.next_step_at <= cx.now {
             self.send(controller, history, cx);
         }
     }
 
-    fn publish_ownership(&self, cx: &mut Context) {
+    fn report_owned_partitions(&self, cx: &mut Context) {
         if !self.member.id.is_empty() {
             let used = cx.checker.owned.entry(self.member.id.clone()).or_default();
             used.retain(|_| cx.bug == Some(Bug::RevokedPartitionIsUsed));
@@ -149,8 +158,8 @@ impl Processor {
         }
         let request =
             GroupRequest::Heartbeat { member: self.member.clone(), owned: self.owned.clone() };
-        self.heartbeat =
-            Some(self.connection.send(OFFSETS, Request::Group(request), controller, cx));
+        self.in_flight_heartbeat =
+            Some(self.connection.send(OFFSETS_PARTITION, Request::Group(request), controller, cx));
     }
 
     fn receive_heartbeat(&mut self, response: Response, cx: &mut Context) {
@@ -185,18 +194,19 @@ impl Processor {
         let Self { transactional_id, producer, .. } = *self;
         let coordinator = partition_of(transactional_id, TRANSACTION_PARTITIONS) as i32;
         let to_coordinator = |request| {
-            let id = TopicIdPartition::new(TRANSACTIONS, coordinator);
+            let id = TopicIdPartition::new(TRANSACTION_STATE_TOPIC, coordinator);
             (id, Request::Transaction { transactional_id, request })
         };
         let (id, request) = match self.step {
-            Step::Init => to_coordinator(TransactionRequest::Init),
+            Step::InitProducerId => to_coordinator(TransactionRequest::InitProducerId),
             Step::Idle => {
-                let open = self.owned.iter().copied().filter(|id| !self.finished.contains(id));
-                let open: Vec<_> = open.collect();
-                if !open.is_empty() {
-                    (self.input, self.serial) = (cx.rng.pick(&open), cx.unique_id());
+                let unfinished =
+                    self.owned.iter().copied().filter(|id| !self.finished.contains(id));
+                let unfinished: Vec<_> = unfinished.collect();
+                if !unfinished.is_empty() {
+                    (self.input, self.serial) = (cx.rng.pick(&unfinished), cx.unique_id());
                     let acknowledged = history.offsets[self.input.partition as usize];
-                    let epoch = controller.partitions[&OFFSETS].leader_epoch;
+                    let epoch = controller.partitions[&OFFSETS_PARTITION].leader_epoch;
                     self.step = Step::FetchOffset(acknowledged, epoch);
                     self.send(controller, history, cx);
                 }
@@ -204,7 +214,7 @@ impl Processor {
             }
             Step::FetchOffset(..) => {
                 let request = GroupRequest::FetchOffset { partition: self.input.partition };
-                (OFFSETS, Request::Group(request))
+                (OFFSETS_PARTITION, Request::Group(request))
             }
             Step::FetchInput => (
                 self.input,
@@ -224,7 +234,10 @@ impl Processor {
                 let value = [self.input.partition.into(), self.offset, self.serial as i64];
                 let value = value.map(i64::to_be_bytes).concat();
                 let records = batch(producer, self.sequence, true, &value, 1);
-                (OUTPUT, Request::Produce { id: OUTPUT, acks: -1, transactional_id, records })
+                (
+                    OUTPUT_PARTITION,
+                    Request::Produce { id: OUTPUT_PARTITION, acks: -1, transactional_id, records },
+                )
             }
             Step::CommitOffset => {
                 let (member, partition) = (self.member.clone(), self.input.partition);
@@ -235,26 +248,26 @@ impl Processor {
                     partition,
                     offset: self.offset + 1,
                 };
-                (OFFSETS, Request::Group(GroupRequest::CommitOffset(commit)))
+                (OFFSETS_PARTITION, Request::Group(GroupRequest::CommitOffset(commit)))
             }
-            Step::End { commit } => {
+            Step::EndTxn { commit } => {
                 history.commit_requested.extend(commit.then_some(self.serial));
-                to_coordinator(TransactionRequest::End { producer, commit })
+                to_coordinator(TransactionRequest::EndTxn { producer, commit })
             }
         };
-        self.call = Some(self.connection.send(id, request, controller, cx));
+        self.in_flight_request = Some(self.connection.send(id, request, controller, cx));
     }
 
     fn receive(&mut self, response: Response, history: &mut TransactionHistory, cx: &mut Context) {
-        let raises_epoch = cx.plan.transaction_version.raises_epoch();
+        let raises_epoch = cx.scenario.transaction_version.raises_epoch();
         if let Ok(Reply::Producer(producer)) = response {
             (self.producer, self.sequence) = (producer, 0);
         }
         self.step = match (self.step, response) {
             (_, Err(error)) => {
-                self.step_at = cx.random_time(10, 100);
-                cx.schedule(self.step_at, self.connection.node, Event::Timer);
-                self.step_after(error, cx)
+                self.next_step_at = cx.random_time(10, 100);
+                cx.schedule(self.next_step_at, self.connection.node, Event::Timer);
+                self.step_after_error(error, cx)
             }
             (
                 Step::FetchOffset(acknowledged, epoch),
@@ -282,8 +295,8 @@ impl Processor {
                 self.sequence += 1;
                 Step::CommitOffset
             }
-            (Step::CommitOffset, _) => Step::End { commit: cx.rng.percent(80) },
-            (Step::End { commit: true }, _) => {
+            (Step::CommitOffset, _) => Step::EndTxn { commit: cx.rng.percent(80) },
+            (Step::EndTxn { commit: true }, _) => {
                 history.commit_acknowledged.insert(self.serial);
                 let acknowledged = &mut history.offsets[self.input.partition as usize];
                 *acknowledged = (self.offset + 1).max(*acknowledged);
@@ -293,22 +306,24 @@ impl Processor {
         };
     }
 
-    fn step_after(&self, error: ErrorCode, cx: &mut Context) -> Step {
+    fn step_after_error(&self, error: ErrorCode, cx: &mut Context) -> Step {
         cx.coverage.reach_if(error == ErrorCode::UnstableOffsetCommit, RareState::UnstableOffset);
         // At transaction version 0 nothing distinguishes a late request from one of the next
         // transaction.
         let may_arrive_late =
-            error == ErrorCode::NetworkException && !cx.plan.transaction_version.raises_epoch();
+            error == ErrorCode::NetworkException && !cx.scenario.transaction_version.raises_epoch();
         match (self.step, error) {
             (Step::FetchOffset(..) | Step::FetchInput, _) => Step::Idle,
             (Step::CommitOffset, ErrorCode::UnknownMemberId | ErrorCode::IllegalGeneration) => {
-                Step::End { commit: false }
+                Step::EndTxn { commit: false }
             }
-            (Step::AddPartitions | Step::CommitOffset | Step::End { .. }, _) if may_arrive_late => {
-                Step::Init
+            (Step::AddPartitions | Step::CommitOffset | Step::EndTxn { .. }, _)
+                if may_arrive_late =>
+            {
+                Step::InitProducerId
             }
             (step, _) if error.is_retriable() || error == ErrorCode::ConcurrentTransactions => step,
-            _ => Step::Init,
+            _ => Step::InitProducerId,
         }
     }
 }

@@ -1,11 +1,11 @@
-//! A producer without transactions: idempotent with `acks=all`, or plain with `acks=1`.
+//! A non-transactional producer: idempotent with `acks=all`, or non-idempotent with `acks=1`.
 
 use super::{Connection, batch};
 use crate::broker::Bug;
 use crate::checker::Invariant;
 use crate::controller::Controller;
 use crate::network::{Context, Event, Request};
-use crate::plan::{INPUT, INPUT_RECORDS};
+use crate::scenario::{INPUT_RECORDS, INPUT_TOPIC};
 use kafka_coordination::transaction::ProducerKey;
 use kafka_coordination::{ErrorCode, TopicId, TopicIdPartition};
 
@@ -14,32 +14,33 @@ pub(super) struct Producer {
     connection: Connection,
     id: TopicIdPartition,
     acks: i16,
-    key: ProducerKey,
+    id_and_epoch: ProducerKey,
     sequence: i32,
     /// The value and the record count of the batch that is not acknowledged yet.
     batch: Option<(u64, usize)>,
-    call: Option<u64>,
+    in_flight_request: Option<u64>,
     /// How many batches the producer still has to write, even after the faults have ended.
     remaining_batches: i64,
 }
 
 impl Producer {
     pub(super) fn for_events_topic(connection: Connection, partition: i32, acks: i16) -> Self {
-        let (id, key) = (TopicIdPartition::new(TopicId::ZERO, partition), ProducerKey::new(-1, -1));
+        let (id, id_and_epoch) =
+            (TopicIdPartition::new(TopicId::ZERO, partition), ProducerKey::new(-1, -1));
         Self {
             connection,
             id,
             acks,
-            key,
+            id_and_epoch,
             sequence: -1,
             batch: None,
-            call: None,
+            in_flight_request: None,
             remaining_batches: 0,
         }
     }
 
     pub(super) fn for_input_topic(connection: Connection, partition: i32) -> Self {
-        let id = TopicIdPartition::new(INPUT, partition);
+        let id = TopicIdPartition::new(INPUT_TOPIC, partition);
         Self {
             id,
             remaining_batches: INPUT_RECORDS,
@@ -48,19 +49,21 @@ impl Producer {
     }
 
     pub(super) const fn is_done(&self) -> bool {
-        self.remaining_batches == 0 && self.call.is_none()
+        self.remaining_batches == 0 && self.in_flight_request.is_none()
     }
 
     pub(super) fn write_one_more_batch(&mut self, cx: &mut Context) {
-        if self.id.topic_id != INPUT {
+        if self.id.topic_id != INPUT_TOPIC {
             self.remaining_batches = 1;
             cx.schedule(cx.now, self.connection.node, Event::Timer);
         }
     }
 
     pub(super) fn handle(&mut self, event: Event, controller: &Controller, cx: &mut Context) {
-        let Event::Response(call, response) = event else { return self.send(controller, cx) };
-        if self.call.take_if(|it| *it == call).is_none() {
+        let Event::Response(correlation_id, response) = event else {
+            return self.send(controller, cx);
+        };
+        if self.in_flight_request.take_if(|it| *it == correlation_id).is_none() {
             return;
         }
         let mut max_ms = 100;
@@ -68,7 +71,11 @@ impl Producer {
             Ok(_) => {
                 self.sequence += self.batch.take().unwrap().1 as i32;
                 self.remaining_batches -= self.remaining_batches.min(1);
-                max_ms = if self.id.topic_id == INPUT { 600 } else { cx.plan.write_interval_ms };
+                max_ms = if self.id.topic_id == INPUT_TOPIC {
+                    600
+                } else {
+                    cx.scenario.write_interval_ms
+                };
             }
             Err(ErrorCode::OutOfOrderSequenceNumber) => {
                 // As in Kafka, a replica that never had some deleted batches lacks their sequences.
@@ -94,17 +101,19 @@ impl Producer {
 
     fn new_producer_id(&mut self, cx: &mut Context) {
         if self.acks == -1 {
-            (self.key, self.sequence) = (ProducerKey::new(cx.unique_id() as i64, 0), 0);
+            (self.id_and_epoch, self.sequence) = (ProducerKey::new(cx.unique_id() as i64, 0), 0);
         }
     }
 
     fn send(&mut self, controller: &Controller, cx: &mut Context) {
-        let is_input = self.id.topic_id == INPUT;
-        if self.call.is_some() || self.remaining_batches == 0 && (is_input || !cx.has_faults()) {
+        let is_input = self.id.topic_id == INPUT_TOPIC;
+        if self.in_flight_request.is_some()
+            || self.remaining_batches == 0 && (is_input || !cx.has_faults())
+        {
             return;
         }
-        let topic_id = if is_input { INPUT } else { controller.events_topic };
-        if self.id.topic_id != topic_id || self.key.id < 0 {
+        let topic_id = if is_input { INPUT_TOPIC } else { controller.events_topic };
+        if self.id.topic_id != topic_id || self.id_and_epoch.id < 0 {
             self.id.topic_id = topic_id;
             self.new_producer_id(cx);
         }
@@ -112,9 +121,9 @@ impl Producer {
         let (value, count) =
             *self.batch.get_or_insert_with(|| (cx.unique_id(), 1 + cx.rng.below(max_records)));
         let sequence = if self.acks == -1 { self.sequence } else { -1 };
-        let records = batch(self.key, sequence, false, &value.to_be_bytes(), count);
+        let records = batch(self.id_and_epoch, sequence, false, &value.to_be_bytes(), count);
         let request =
             Request::Produce { id: self.id, acks: self.acks, transactional_id: "", records };
-        self.call = Some(self.connection.send(self.id, request, controller, cx));
+        self.in_flight_request = Some(self.connection.send(self.id, request, controller, cx));
     }
 }

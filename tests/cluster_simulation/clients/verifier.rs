@@ -1,5 +1,5 @@
-//! A `read_committed` consumer that verifies the output topic. It has a fetch session on any
-//! replica.
+//! A `read_committed` consumer that verifies the output topic. It fetches from a random replica, in
+//! a fetch session.
 
 use super::{TransactionHistory, batches, fetch_request};
 use crate::broker::Bug;
@@ -7,7 +7,7 @@ use crate::checker::Invariant;
 use crate::controller::Controller;
 use crate::coverage::RareState;
 use crate::network::{Context, Event, FETCH_VERSION, Node, Reply};
-use crate::plan::{INPUT_PARTITIONS, INPUT_RECORDS, OUTPUT};
+use crate::scenario::{INPUT_PARTITIONS, INPUT_RECORDS, OUTPUT_PARTITION};
 use crate::storage::first_value;
 use kafka_coordination::fetch::FetcherSession;
 use kafka_coordination::wire::fetch::{answered_topics, response_head};
@@ -19,18 +19,25 @@ pub(super) struct Verifier {
     node: Node,
     /// The broker id and the fetch session. The consumer keeps that broker until a fetch fails.
     session: Option<(i32, FetcherSession)>,
-    call: Option<u64>,
+    in_flight_request: Option<u64>,
     offset: i64,
     /// For each input partition, the offset of the record that must appear next in the output.
     expected: [i64; INPUT_PARTITIONS as usize],
     /// The serial numbers of the transactions that the consumer has read.
-    pub(super) seen: BTreeSet<u64>,
+    pub(super) consumed_transactions: BTreeSet<u64>,
 }
 
 impl Verifier {
     pub(super) fn new(node: Node) -> Self {
-        let (expected, seen) = Default::default();
-        Self { node, session: None, call: None, offset: 0, expected, seen }
+        let (expected, consumed_transactions) = Default::default();
+        Self {
+            node,
+            session: None,
+            in_flight_request: None,
+            offset: 0,
+            expected,
+            consumed_transactions,
+        }
     }
 
     pub(super) fn remaining_work(&self) -> Option<String> {
@@ -48,8 +55,8 @@ impl Verifier {
         history: &TransactionHistory,
         cx: &mut Context,
     ) {
-        if let Event::Response(call, response) = event {
-            if self.call.take_if(|it| *it == call).is_none() {
+        if let Event::Response(correlation_id, response) = event {
+            if self.in_flight_request.take_if(|it| *it == correlation_id).is_none() {
                 return;
             }
             let session = &mut self.session.as_mut().unwrap().1;
@@ -66,10 +73,13 @@ impl Verifier {
             self.session.take_if(|_| !is_valid);
         }
         let (broker, session) = self.session.get_or_insert_with(|| {
-            (cx.rng.pick(&controller.partitions[&OUTPUT].replicas), FetcherSession::new(0))
+            (
+                cx.rng.pick(&controller.partitions[&OUTPUT_PARTITION].replicas),
+                FetcherSession::new(0),
+            )
         });
-        let request = fetch_request(session, OUTPUT, self.offset, 400);
-        self.call = Some(cx.call(self.node, Node::Broker(*broker), request));
+        let request = fetch_request(session, OUTPUT_PARTITION, self.offset, 400);
+        self.in_flight_request = Some(cx.send_request(self.node, Node::Broker(*broker), request));
     }
 
     /// Skips aborted transactions as Kafka's consumer does.
@@ -87,12 +97,12 @@ impl Verifier {
                 Some(index) if header.is_control => drop(aborted.remove(index)),
                 Some(_) => cx.coverage.reach(RareState::AbortedRecordSkipped),
                 None if header.is_control => {}
-                None => self.check(first_value(&batch), history, cx),
+                None => self.check_record(first_value(&batch), history, cx),
             }
         }
     }
 
-    fn check(&mut self, value: &[u8], history: &TransactionHistory, cx: &mut Context) {
+    fn check_record(&mut self, value: &[u8], history: &TransactionHistory, cx: &mut Context) {
         let field = |index: usize| i64::from_be_bytes(value[8 * index..][..8].try_into().unwrap());
         let (partition, offset, serial) = (field(0), field(1), field(2) as u64);
         let expected = &mut self.expected[partition as usize];
@@ -105,6 +115,6 @@ impl Verifier {
             Ordering::Greater => cx.checker.fail(Invariant::NoLoss, detail),
             Ordering::Equal => *expected += 1,
         }
-        self.seen.insert(serial);
+        self.consumed_transactions.insert(serial);
     }
 }

@@ -8,7 +8,9 @@ use kafka_coordination::group::assignor::{
 use serde_json::{Value, json};
 use std::sync::{Arc, Mutex};
 
-/// An assignor whose result does not depend on the order of Kafka's hash tables.
+/// An assignor whose result does not depend on the order of Kafka's hash tables. `block` gives each
+/// subscriber a contiguous range of partitions, `rota` assigns round-robin, and `failing` returns
+/// an error.
 pub(crate) struct StubAssignor {
     name: &'static str,
     /// The calls of all stub assignors of a coordinator.
@@ -19,7 +21,7 @@ pub(super) type AssignorCalls = Arc<Mutex<Vec<Value>>>;
 
 impl StubAssignor {
     /// The default assignor. Its calls are not compared.
-    pub(crate) fn block() -> Arc<dyn Assignor + Send + Sync> {
+    pub(crate) fn default_assignor() -> Arc<dyn Assignor + Send + Sync> {
         Arc::new(Self { name: "block", assignor_calls: AssignorCalls::default() })
     }
 }
@@ -36,7 +38,7 @@ impl Assignor for StubAssignor {
         let homogeneous = group.subscriptions == Subscriptions::Same;
         let call = json!({"assignor": self.name, "homogeneous": homogeneous});
         self.assignor_calls.lock().expect("the lock is not poisoned").push(call);
-        let mut parts = vec![Vec::new(); group.members.len()];
+        let mut member_partitions = vec![Vec::new(); group.members.len()];
         let mut assigned = 0;
         for (index, topic) in (0..).zip(group.topics) {
             let has_topic = |(_, member): &(usize, &MemberSpec<'_>)| member.topics.contains(&index);
@@ -52,10 +54,11 @@ impl Assignor for StubAssignor {
                     _ => subscribers[assigned % subscribers.len()],
                 };
                 assigned += 1;
-                parts[member].push((index, i32::try_from(partition).expect("few partitions")));
+                member_partitions[member]
+                    .push((index, i32::try_from(partition).expect("few partitions")));
             }
         }
-        Ok(GroupAssignment::new(parts))
+        Ok(GroupAssignment::new(member_partitions))
     }
 }
 
@@ -73,7 +76,7 @@ pub(super) fn config_of(
     let (interval, interval_bounds) = bounded("heartbeat.interval.ms", 5_000, 5_000, 15_000)?;
     let (assignment, assignment_bounds) = bounded("assignment.interval.ms", 1_000, 0, 15_000)?;
     let max_size: Option<i32> = config_value("max.size").transpose()?;
-    configs.all_read()?;
+    configs.check_all_read()?;
     let stub = |name| {
         let stub: Arc<dyn Assignor + Send + Sync> =
             Arc::new(StubAssignor { name, assignor_calls: assignor_calls.clone() });

@@ -1,8 +1,9 @@
-//! Recognises, from the vector alone, unlabelled steps in which the crate fixes a Kafka defect.
+//! Recognises, from the test vector alone, the steps in which the crate fixes a Kafka defect that
+//! the vector does not label.
 
 use super::Replay;
-use crate::fields::{Fields, same};
-use crate::group_deviations::items;
+use crate::fields::{Fields, check_eq};
+use crate::group_deviations::array_items;
 use crate::pins;
 use serde_json::Value;
 
@@ -31,34 +32,37 @@ impl Replay {
         step: &Fields<'_>,
         expect: &Fields<'_>,
     ) -> Result<(), String> {
-        pins::deviate("static_member_refused_for_itself");
-        let before = (self.coordinator.clone(), self.write_in_flight.clone(), self.compared);
+        pins::report_deviation("static_member_refused_for_itself");
+        let before =
+            (self.coordinator.clone(), self.write_in_flight.clone(), self.compared_records);
         for (what, expected, actual) in self.step(op, step, expect)? {
             if what == "response" && !pins::has_diverged() {
-                same("refused as in Kafka", &false, &(expected == actual))?;
+                check_eq("rejected as in Kafka", &false, &(expected == actual))?;
             }
-            pins::output(what, actual);
+            pins::record_output(what, actual);
         }
-        (self.coordinator, self.write_in_flight, self.compared) = before;
+        (self.coordinator, self.write_in_flight, self.compared_records) = before;
         Ok(())
     }
 
-    /// Returns the name of the deviation that may make a step diverge. Call it before running the
-    /// step.
-    pub(super) fn deviation_in(&self, step: &Value) -> Option<&'static str> {
+    /// Returns the name of the deviation (an intended difference from Kafka) that may affect a
+    /// step. Call it before running the step.
+    pub(super) fn possible_deviation(&self, step: &Value) -> Option<&'static str> {
         let group = self.groups.get(step["group_id"].as_str()?)?;
         let members = group["members"].as_object()?;
-        let keeps_unmatched_target = |member: &Value| {
+        let target_has_unsubscribed_topic = |member: &Value| {
             let regex = member["subscribed_topic_regex"].as_str().unwrap_or_default();
             let Some(matches) = step["topics"].get(regex) else { return false };
             let mut assigned = member["target_assignment"].as_object().into_iter().flatten();
             assigned.any(|(topic, _)| {
-                items(matches).chain(items(&member["subscribed_topic_names"])).all(|it| it != topic)
+                array_items(matches)
+                    .chain(array_items(&member["subscribed_topic_names"]))
+                    .all(|it| it != topic)
             })
         };
         let is_stale = step["op"] == "resolved"
             && group["group_epoch"] == group["assignment_epoch"]
-            && members.values().any(keeps_unmatched_target);
+            && members.values().any(target_has_unsubscribed_topic);
         is_stale.then_some("regex_matches_nothing")
     }
 }

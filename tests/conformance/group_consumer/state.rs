@@ -2,7 +2,7 @@
 
 use super::{Replay, group_value};
 use crate::fields::{Fields, integer};
-use crate::group_deviations::Output;
+use crate::group_deviations::OutputPair;
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,7 +28,7 @@ impl Replay {
         deadlines
     }
 
-    pub(super) fn timers(&mut self, expect: &Fields<'_>) -> Result<Output, String> {
+    pub(super) fn timers(&mut self, expect: &Fields<'_>) -> Result<OutputPair, String> {
         if expect.find("timers").is_some() {
             for (name, deadline) in expect.object("timers")?.entries() {
                 if deadline.is_null() {
@@ -57,7 +57,7 @@ impl Replay {
         Ok(("timers", json!(expected), json!(actual)))
     }
 
-    pub(super) fn described_groups(&mut self, expect: &Fields<'_>) -> Result<Output, String> {
+    pub(super) fn described_groups(&mut self, expect: &Fields<'_>) -> Result<OutputPair, String> {
         let changed = expect.find("groups").and_then(Value::as_array).into_iter().flatten();
         for change in changed {
             let id = change["group_id"].as_str().ok_or("a group without id")?;

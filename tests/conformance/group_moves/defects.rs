@@ -5,8 +5,8 @@
 //! and its scenario has the defect's label, if one exists. Both conditions depend only on the
 //! vector.
 
-use super::kafka::Shard;
-use crate::group_deviations::{is_static_rejoin, items, uncommitted};
+use super::kafka::KafkaState;
+use crate::group_deviations::{array_items, is_static_rejoin, uncommitted};
 use serde_json::Value;
 
 /// A step as Kafka has executed it.
@@ -14,8 +14,8 @@ pub(super) struct Step<'a> {
     pub(super) labels: &'a [Value],
     /// The steps of the scenario up to this one, which is the last.
     pub(super) steps: &'a [Value],
-    pub(super) before: &'a Shard,
-    pub(super) after: &'a Shard,
+    pub(super) before: &'a KafkaState,
+    pub(super) after: &'a KafkaState,
 }
 
 impl<'a> Step<'a> {
@@ -33,10 +33,11 @@ impl<'a> Step<'a> {
         let was_in_consumer_group = earlier().any(|it| it["members"][self.member_id()].is_object());
         if group["type"] != "classic" {
             None
-        } else if self.is("sync") && self.has_error("INCONSISTENT_GROUP_PROTOCOL") {
-            let is_other = step["protocol_name"] != group["protocol"] && was_in_consumer_group;
-            is_other.then_some(("sync_crosses_downgrade", "REBALANCE_IN_PROGRESS"))
-        } else if self.is("consumer_heartbeat") && self.has_error("GROUP_ID_NOT_FOUND") {
+        } else if self.is_op("sync") && self.has_error("INCONSISTENT_GROUP_PROTOCOL") {
+            let has_other_protocol =
+                step["protocol_name"] != group["protocol"] && was_in_consumer_group;
+            has_other_protocol.then_some(("sync_crosses_downgrade", "REBALANCE_IN_PROGRESS"))
+        } else if self.is_op("consumer_heartbeat") && self.has_error("GROUP_ID_NOT_FOUND") {
             let was_fenced = step["member_epoch"].as_i64() > Some(0) && was_in_consumer_group;
             was_fenced.then_some(("heartbeat_crosses_downgrade", "UNKNOWN_MEMBER_ID"))
         } else {
@@ -47,26 +48,29 @@ impl<'a> Step<'a> {
     fn unlabelled_defect(&self) -> Option<&'static str> {
         let (step, group) = (self.step(), self.group());
         let sender = &group["members"][self.member_id()];
-        let joins = self.is("consumer_heartbeat") && step["member_epoch"] == 0;
+        let joins = self.is_op("consumer_heartbeat") && step["member_epoch"] == 0;
         let joins_as_static = joins && step["instance_id"].is_string();
         let is_member =
-            sender.is_object() || items(&group["order"]).any(|it| it == self.member_id());
+            sender.is_object() || array_items(&group["order"]).any(|it| it == self.member_id());
         let has_instance_id = sender["instance_id"] == step["instance_id"];
         let is_listed =
-            items(&sender["classic"]["protocols"]).any(|it| *it == step["protocol_name"]);
+            array_items(&sender["classic"]["protocols"]).any(|it| *it == step["protocol_name"]);
         let types = self.steps.iter().map(|it| &it["expect"]["groups"][self.group_id()]["type"]);
         let was_downgraded = types.rev().skip(1).any(|it| it == "consumer");
         let rules = [
-            ("time_out_of_former_protocol", self.is_hit_by_former_join_timer()),
+            ("time_out_of_former_protocol", self.stale_join_timer_fires()),
             (
                 "static_member_refused_for_itself",
                 joins_as_static && has_instance_id && self.has_error("UNRELEASED_INSTANCE_ID"),
             ),
             ("partitions_without_owner", joins_as_static && is_member && !has_instance_id),
-            ("regex_matches_nothing", self.is("resolve") && self.keeps_unmatched_target()),
+            (
+                "regex_matches_nothing",
+                self.is_op("resolve") && self.target_has_unsubscribed_topic(),
+            ),
             (
                 "sync_crosses_upgrade",
-                self.is("sync") && is_listed && self.has_error("INCONSISTENT_GROUP_PROTOCOL"),
+                self.is_op("sync") && is_listed && self.has_error("INCONSISTENT_GROUP_PROTOCOL"),
             ),
             (
                 "upgrade_frees_partitions_in_use",
@@ -79,14 +83,14 @@ impl<'a> Step<'a> {
 
     /// Whether Kafka's target assignment keeps a topic for a member that does not subscribe to the
     /// topic.
-    fn keeps_unmatched_target(&self) -> bool {
+    fn target_has_unsubscribed_topic(&self) -> bool {
         let is_stale = |member: &Value| {
             let Some(regex) = member["regex"].as_str() else { return false };
             let regex = regex::Regex::new(&format!("^(?:{regex})$")).expect("Kafka accepted it");
             let created = self.steps.iter().filter(|step| step["op"] == "create_topic");
             let assigned = created.filter(|it| is_non_empty(&member["target"][string(&it["id"])]));
             assigned.map(|it| string(&it["topic"])).any(|topic| {
-                !regex.is_match(topic) && items(&member["topics"]).all(|name| name != topic)
+                !regex.is_match(topic) && array_items(&member["topics"]).all(|name| name != topic)
             })
         };
         let groups = self.after.groups.values();
@@ -112,49 +116,56 @@ impl<'a> Step<'a> {
     /// Whether the step triggers the protocol migration defect `label`.
     fn triggers_migration_defect(&self, label: &str) -> bool {
         let group = self.group();
-        let upgrades = self.is("consumer_heartbeat")
+        let upgrades = self.is_op("consumer_heartbeat")
             && self.step()["member_epoch"] == 0
             && is_non_empty(&group["order"]);
-        let converts = upgrades && self.writes(CLASSIC_GROUP);
+        let converts = upgrades && self.writes(GROUP_METADATA_KEY_PREFIX);
         match label {
             "downgrade_without_leader"
             | "downgrade_answers_generation_0"
             | "downgrade_keeps_stale_assignment" => {
-                self.is("join") && is_non_empty(&group["members"]) && self.writes(CLASSIC_GROUP)
+                self.is_op("join")
+                    && is_non_empty(&group["members"])
+                    && self.writes(GROUP_METADATA_KEY_PREFIX)
             }
             "upgrade_fails_in_first_rebalance"
             | "upgrade_fails_for_new_protocol"
             | "upgrade_fails_for_shared_partition" => {
                 upgrades && !converts && self.has_error("UNKNOWN_SERVER_ERROR")
             }
-            "refused_upgrade_ends_rebalance" => upgrades && !converts && has_waiting(group),
+            "refused_upgrade_ends_rebalance" => upgrades && !converts && has_waiting_member(group),
             "upgrade_frees_partitions_in_use" => {
                 converts && (group["state"] != "Stable" || self.awaits_sync() || self.was_loaded())
             }
             "upgrade_keeps_unfinished_assignment" => converts && !self.adds_member(),
             "nobody_makes_the_target" => {
-                let is_silent =
+                let sends_no_consumer_heartbeat =
                     |member: &Value| member["classic"].is_object() || member["epoch"] == -2;
-                self.is("heartbeat") && group["type"] == "consumer" && members(group).all(is_silent)
+                self.is_op("heartbeat")
+                    && group["type"] == "consumer"
+                    && members(group).all(sends_no_consumer_heartbeat)
             }
             "time_out_of_former_protocol" => {
-                let mut deadlines = self.before.left_over.values();
+                let mut deadlines = self.before.stale_timers.values();
                 deadlines.any(|at| at.as_i64() <= self.step()["now_ms"].as_i64())
             }
             "classic_session_after_load" => {
-                (self.is("advance") || self.is("consumer_heartbeat"))
+                (self.is_op("advance") || self.is_op("consumer_heartbeat"))
                     && self.was_loaded()
                     && self.has_member(|member| member["classic"].is_object())
-                    || self.is("load") && self.step()["expect_fixed"].is_null()
+                    || self.is_op("load") && self.step()["expect_fixed"].is_null()
             }
             "join_forgets_empty_group" => {
                 let is_empty = group["type"] == "consumer" && group["state"] == "Empty";
-                self.is("join") && self.step()["member_id"] != "" && is_empty
+                self.is_op("join") && self.step()["member_id"] != "" && is_empty
             }
             "load_forgets_rebalance_of_downgrade" => {
-                self.is("load") && self.after.groups.values().any(|it| is_non_empty(&it["order"]))
+                self.is_op("load")
+                    && self.after.groups.values().any(|it| is_non_empty(&it["order"]))
             }
-            "one_record_fails_the_load" | "classic_tombstone_removes_any_group" => self.is("load"),
+            "one_record_fails_the_load" | "classic_tombstone_removes_any_group" => {
+                self.is_op("load")
+            }
             _ => false,
         }
     }
@@ -165,44 +176,45 @@ impl<'a> Step<'a> {
         let mut groups = self.before.groups.values();
         match label {
             "duplicate_protocol_name" => joins().any(|join| {
-                let names: Vec<_> = items(&join["protocols"]).map(|it| &it["name"]).collect();
+                let names: Vec<_> = array_items(&join["protocols"]).map(|it| &it["name"]).collect();
                 (1..names.len()).any(|index| names[..index].contains(&names[index]))
             }),
             "no_rebalance_time_out" => {
                 joins().any(|join| join["rebalance_timeout_ms"].as_i64() <= Some(0))
             }
             "refused_join_creates_group" => {
-                self.has_error("INCONSISTENT_GROUP_PROTOCOL") && self.writes(CLASSIC_GROUP)
+                self.has_error("INCONSISTENT_GROUP_PROTOCOL")
+                    && self.writes(GROUP_METADATA_KEY_PREFIX)
             }
             "refused_member_holds_rebalance" | "full_group_refuses_static_member" => {
                 self.group()["type"] == "classic" && self.has_error("GROUP_MAX_SIZE_REACHED")
             }
             "request_never_answered" => {
                 let (group, member) = (self.group(), &self.step()["member_id"]);
-                let waits = |list: &str| items(&group[list]).any(|waiting| waiting == member);
-                self.is("join") && waits("awaiting_join")
-                    || self.is("sync") && waits("awaiting_sync")
-                    || self.is("leave") && is_non_empty(&group["awaiting_sync"])
+                let waits = |list: &str| array_items(&group[list]).any(|waiting| waiting == member);
+                self.is_op("join") && waits("awaiting_join")
+                    || self.is_op("sync") && waits("awaiting_sync")
+                    || self.is_op("leave") && is_non_empty(&group["awaiting_sync"])
             }
             "replaced_member_stays_pending_sync" => {
                 joins().any(|join| join["group_instance_id"].is_string())
-                    && (self.is("sync") && self.awaits_sync()
-                        || self.is("advance") && self.is_timer_due("sync/"))
+                    && (self.is_op("sync") && self.awaits_sync()
+                        || self.is_op("advance") && self.is_timer_due("sync/"))
             }
             "initial_delay_cut_short" | "joiner_flag_outlives_rebalance" => {
                 let is_initial =
                     |it: &Value| it["state"] == "PreparingRebalance" && it["protocol"].is_null();
-                self.is("advance") && groups.any(is_initial)
+                self.is_op("advance") && groups.any(is_initial)
             }
             "first_write_refused" => {
-                self.is("advance")
+                self.is_op("advance")
                     && joins().any(has_failed_write)
                     && groups.any(|it| it["type"] == "classic")
             }
             "deleted_group_forgets_pending_members" => {
-                self.is("sweep") && groups.any(|group| is_non_empty(&group["pending_join"]))
+                self.is_op("sweep") && groups.any(|group| is_non_empty(&group["pending_join"]))
             }
-            "member_without_session" => self.is("commit") && groups.any(has_waiting),
+            "member_without_session" => self.is_op("commit") && groups.any(has_waiting_member),
             _ => false,
         }
     }
@@ -220,39 +232,39 @@ impl<'a> Step<'a> {
             }
             // The vectors list the rebalance timer only if its member has partitions to revoke.
             "rebalance_timeout_of_failed_write" => {
-                self.is("advance")
+                self.is_op("advance")
                     && self.steps.iter().any(has_failed_write)
                     && self.has_member(|_| true)
             }
             "rebalance_timeout_of_absent_static_member" => {
-                self.is("advance") && self.has_member(|it| is_unrevoked(it) && it["epoch"] == -2)
+                self.is_op("advance") && self.has_member(|it| is_unrevoked(it) && it["epoch"] == -2)
             }
-            "rebalance_timeout_renewed" => self.is("consumer_heartbeat") && is_unrevoked(sender),
+            "rebalance_timeout_renewed" => self.is_op("consumer_heartbeat") && is_unrevoked(sender),
             "partitions_without_owner" => {
                 step["member_epoch"] == 0 && step["instance_id"].is_string() && !sender.is_null()
             }
-            "consumer_expiry_by_commit_age" | "regex_not_resolved" => self.is("sweep"),
+            "consumer_expiry_by_commit_age" | "regex_not_resolved" => self.is_op("sweep"),
             _ => false,
         }
     }
 
-    /// An unlabelled case of `time_out_of_former_protocol`: the `join` timer of a previous classic
-    /// group fires on an empty group. Kafka bumps the generation and then fails, so it writes no
-    /// record.
-    fn is_hit_by_former_join_timer(&self) -> bool {
-        let is_hit = |(id, before): (&String, &Value)| {
+    /// Whether the `join` timer of a previous classic group fires on an empty group, an unlabelled
+    /// case of the defect `time_out_of_former_protocol`. Kafka bumps the generation and then fails,
+    /// so it writes no record.
+    fn stale_join_timer_fires(&self) -> bool {
+        let has_bumped_generation = |(id, before): (&String, &Value)| {
             let after = self.after.group(id);
             [before, after].iter().all(|group| group["state"] == "Empty")
                 && before["generation"] != after["generation"]
         };
-        self.is("advance") && self.before.groups.iter().any(is_hit)
+        self.is_op("advance") && self.before.groups.iter().any(has_bumped_generation)
     }
 
     fn step(&self) -> &Value {
-        self.steps.last().expect("this one is among them")
+        self.steps.last().expect("the steps include the current step")
     }
 
-    fn is(&self, op: &str) -> bool {
+    fn is_op(&self, op: &str) -> bool {
         self.step()["op"] == op
     }
 
@@ -282,7 +294,8 @@ impl<'a> Step<'a> {
     /// id.
     fn adds_member(&self) -> bool {
         let members = members(self.after.group(self.group_id())).count();
-        self.step()["instance_id"].is_null() || members > items(&self.group()["order"]).count()
+        self.step()["instance_id"].is_null()
+            || members > array_items(&self.group()["order"]).count()
     }
 
     /// Whether a timer of this kind is due in the step.
@@ -297,19 +310,20 @@ impl<'a> Step<'a> {
     }
 
     fn has_error(&self, error: &str) -> bool {
-        items(&self.step()["expect"]["answers"]).any(|response| response["error"] == error)
+        array_items(&self.step()["expect"]["answers"]).any(|response| response["error"] == error)
     }
 
     /// Whether Kafka writes, or tries to write, a record with this key prefix.
     fn writes(&self, key: &str) -> bool {
         let expect = &self.step()["expect"];
-        let mut records = items(&expect["records"]).chain(items(&expect["refused_records"]));
+        let mut records =
+            array_items(&expect["records"]).chain(array_items(&expect["refused_records"]));
         records.any(|record| record["key"].as_str().is_some_and(|it| it.starts_with(key)))
     }
 }
 
 /// The key prefix of a classic group's `GroupMetadata` record.
-const CLASSIC_GROUP: &str = "0002";
+const GROUP_METADATA_KEY_PREFIX: &str = "0002";
 
 fn string(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
@@ -322,7 +336,7 @@ fn members(group: &Value) -> impl Iterator<Item = &Value> {
 
 /// Whether a list or a map has entries.
 fn is_non_empty(value: &Value) -> bool {
-    items(value).next().is_some() || value.as_object().is_some_and(|map| !map.is_empty())
+    array_items(value).next().is_some() || value.as_object().is_some_and(|map| !map.is_empty())
 }
 
 /// Whether a write of the step failed.
@@ -330,6 +344,6 @@ fn has_failed_write(step: &Value) -> bool {
     is_non_empty(&step["expect"]["refused_records"])
 }
 
-fn has_waiting(group: &Value) -> bool {
+fn has_waiting_member(group: &Value) -> bool {
     is_non_empty(&group["awaiting_join"]) || is_non_empty(&group["awaiting_sync"])
 }

@@ -1,6 +1,6 @@
 //! Responses, records and groups in the JSON format of the vectors.
 
-use crate::group_classic::patch;
+use crate::group_classic::apply_patch;
 use crate::group_consumer::by_topic;
 use crate::group_driver::response_value;
 use crate::transaction_records::{bytes_of, hex};
@@ -13,7 +13,7 @@ use kafka_coordination::{RequestId, Timestamp, TopicId, TopicIdPartition, TopicN
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 
-pub(super) fn mixed_response(request: RequestId, response: GroupAnswer) -> Value {
+pub(super) fn response_with_assignment_value(request: RequestId, response: GroupAnswer) -> Value {
     let GroupAnswer::ConsumerHeartbeat(Ok(response)) = response else {
         return response_value(request, response);
     };
@@ -121,7 +121,7 @@ pub(super) fn patched_group(old: &Value, new: &Value) -> Value {
         if key == "members" || key == "assignments" {
             let mut entries =
                 group.get(key).and_then(Value::as_object).cloned().unwrap_or_default();
-            patch(&mut entries, value, |_, new| new.clone());
+            apply_patch(&mut entries, value, |_, new| new.clone());
             group.insert(key.clone(), entries.into());
         } else {
             group.insert(key.clone(), value.clone());
@@ -176,8 +176,8 @@ pub(super) fn consumer_member_value(member: &InspectedConsumerMember) -> Value {
         "regex": member.expression, "assigned": owned(&assignment.assigned),
         "pending": owned(&assignment.pending),
         "target": by_topic(target.map(|it: TopicIdPartition| it), |id| Some(topic_id_hex(id))),
-        "classic": member.classic.as_ref().map(|(session_ms, protocols)| {
-            json!({"session_timeout_ms": session_ms, "protocols": protocols})
+        "classic": member.classic.as_ref().map(|(session_timeout_ms, protocols)| {
+            json!({"session_timeout_ms": session_timeout_ms, "protocols": protocols})
         }),
     })
 }

@@ -1,7 +1,7 @@
 //! Compares a response with the one that the scenario expects.
 
 use super::Replay;
-use crate::fields::same;
+use crate::fields::check_eq;
 use kafka_coordination::group::offsets::{
     FetchedOffset, FetchedOffsets, OffsetsAnswer, OffsetsError, RefusedPartitions,
 };
@@ -25,17 +25,18 @@ impl Replay<'_> {
             _ => None,
         };
         if pending.expected == "an error" {
-            return same("whether the request has failed", &true, &error.is_some());
+            return check_eq("whether the request has failed", &true, &error.is_some());
         }
         let mut actual = match response {
             OffsetsAnswer::DeleteGroup(result) => {
                 let code = result.err().as_ref().map_or(ErrorCode::None, OffsetsError::code);
                 let expected = &pending.expected["result"];
-                return same("result", expected, &json!([pending.topics, code.code()]));
+                return check_eq("result", expected, &json!([pending.topics, code.code()]));
             }
             _ if error.is_some() => json!({"error": error.map(ErrorCode::name)}),
-            OffsetsAnswer::Commit(Ok(refused)) | OffsetsAnswer::Delete(Ok(refused)) => {
-                json!({"topics": codes(pending.topics, &refused)})
+            OffsetsAnswer::Commit(Ok(partition_errors))
+            | OffsetsAnswer::Delete(Ok(partition_errors)) => {
+                json!({"topics": codes(pending.topics, &partition_errors)})
             }
             OffsetsAnswer::Fetch(Ok(FetchedOffsets::Asked(offsets))) => {
                 let mut offsets = offsets.iter();
@@ -73,7 +74,7 @@ impl Replay<'_> {
                 topic.as_object_mut().expect("an object").remove("id");
             }
         }
-        same("answer", &expected, &actual)
+        check_eq("response", &expected, &actual)
     }
 }
 
@@ -82,18 +83,18 @@ fn with_partitions(topics: &Value, mut partition: impl FnMut(&Value) -> Value) -
     let mut topics = topics.clone();
     for topic in topics.as_array_mut().into_iter().flatten() {
         for row in topic["partitions"].as_array_mut().into_iter().flatten() {
-            let number = if row.is_array() { row[0].clone() } else { row.clone() };
-            *row = partition(&number);
+            let index = if row.is_array() { row[0].clone() } else { row.clone() };
+            *row = partition(&index);
         }
     }
     topics
 }
 
-fn codes(topics: &Value, refused: &RefusedPartitions) -> Value {
+fn codes(topics: &Value, partition_errors: &RefusedPartitions) -> Value {
     let mut indexes = 0..;
     with_partitions(topics, |partition| {
         let index = indexes.next().unwrap_or_default();
-        json!([partition, refused.code(index).code()])
+        json!([partition, partition_errors.code(index).code()])
     })
 }
 

@@ -1,7 +1,7 @@
 //! Compares committed and pending transactional offsets with those that the scenario expects.
 
 use super::Replay;
-use crate::fields::same;
+use crate::fields::check_eq;
 use kafka_coordination::Timestamp;
 use kafka_coordination::group::offsets::InspectedOffset;
 use kafka_coordination::group_record::{GroupRecord, OffsetCommitValue};
@@ -11,47 +11,52 @@ use std::collections::BTreeMap;
 impl<'a> Replay<'a> {
     pub(super) fn compare_offsets(&mut self, expected: &'a Value) -> Result<(), String> {
         for (name, columns) in [("offsets", 3), ("staged", 4)] {
-            let known = if columns == 3 { &mut self.committed } else { &mut self.staged };
+            let expected_offsets =
+                if columns == 3 { &mut self.committed } else { &mut self.pending_offsets };
             for change in expected[name].as_array().into_iter().flatten() {
                 let change = change.as_array().ok_or("not a list")?;
                 let key = json!(change[..columns]).to_string();
                 if change[columns].is_null() {
-                    known.remove(&key);
+                    expected_offsets.remove(&key);
                 } else {
-                    known.insert(key, &change[columns]);
+                    expected_offsets.insert(key, &change[columns]);
                 }
             }
         }
-        let offsets = self.machine.inspect();
+        let offsets = self.state_machine.inspect();
         let mut order = BTreeMap::new();
-        let mut rendered =
-            |key: String, offset: &InspectedOffset, known: &BTreeMap<String, &Value>| {
-                let record = known.get(&key).map_or(&Value::Null, |value| &value[6]);
+        let mut to_entry =
+            |key: String, offset: &InspectedOffset, expected_offsets: &BTreeMap<String, &Value>| {
+                let record = expected_offsets.get(&key).map_or(&Value::Null, |value| &value[6]);
                 order.insert(offset.sequence, record.as_i64());
-                (key, rendered_value(offset, record))
+                (key, offset_value(offset, record))
             };
         let key =
             |offset: &InspectedOffset| json!([*offset.group_id, *offset.topic, offset.partition]);
         let committed: BTreeMap<_, _> = { offsets.committed.iter() }
-            .map(|offset| rendered(key(offset).to_string(), offset, &self.committed))
+            .map(|offset| to_entry(key(offset).to_string(), offset, &self.committed))
             .collect();
-        let staged: BTreeMap<_, _> = { offsets.staged.iter() }
+        let pending_offsets: BTreeMap<_, _> = { offsets.staged.iter() }
             .map(|(producer_id, offset)| {
                 let mut key = key(offset);
                 key.as_array_mut().expect("a list").insert(0, json!(producer_id));
-                rendered(key.to_string(), offset, &self.staged)
+                to_entry(key.to_string(), offset, &self.pending_offsets)
             })
             .collect();
-        let values = |known: &BTreeMap<String, &Value>| {
-            known.iter().map(|(key, value)| (key.clone(), (*value).clone())).collect()
+        let values = |expected_offsets: &BTreeMap<String, &Value>| {
+            expected_offsets.iter().map(|(key, value)| (key.clone(), (*value).clone())).collect()
         };
-        same("committed offsets", &values(&self.committed), &committed)?;
-        same("pending transactional offsets", &values(&self.staged), &staged)?;
-        same("order of records", &true, &order.values().is_sorted())
+        check_eq("committed offsets", &values(&self.committed), &committed)?;
+        check_eq(
+            "pending transactional offsets",
+            &values(&self.pending_offsets),
+            &pending_offsets,
+        )?;
+        check_eq("order of records", &true, &order.values().is_sorted())
     }
 }
 
-fn rendered_value(offset: &InspectedOffset, record: &Value) -> Value {
+fn offset_value(offset: &InspectedOffset, record: &Value) -> Value {
     let key = [0, 1, 0, 0, 0, 0, 0, 0, 0, 0];
     let Ok(GroupRecord::OffsetCommit { value: Some(value), .. }) =
         GroupRecord::decode(&key, Some(&offset.value))

@@ -1,6 +1,6 @@
 //! The configs of a scenario, and the assignors that the vectors were recorded with.
 
-use super::values::text;
+use super::values::str_of;
 use crate::fields::{Fields, integer};
 use kafka_coordination::group::GroupConfig;
 use kafka_coordination::group::assignor::AssignorError;
@@ -16,7 +16,7 @@ pub(super) type AssignorCalls = Arc<Mutex<Vec<&'static str>>>;
 
 struct RecordingAssignor {
     name: &'static str,
-    called: AssignorCalls,
+    assignor_calls: AssignorCalls,
 }
 
 impl TaskAssignor for RecordingAssignor {
@@ -30,7 +30,7 @@ impl TaskAssignor for RecordingAssignor {
             "rota" => round_robin(group),
             _ => return Err(AssignorError::Failed { reason: "it always does".into() }),
         };
-        self.called.lock().expect("no assignor panics").push(self.name);
+        self.assignor_calls.lock().expect("no assignor panics").push(self.name);
         Ok(assignment)
     }
 }
@@ -43,10 +43,10 @@ fn round_robin(group: &TaskGroupSpec<'_>) -> TaskAssignment {
     let tasks = (0..).zip(group.subtopologies).flat_map(|(subtopology, spec)| {
         (0..spec.tasks as i32).map(move |partition| (TaskId { subtopology, partition }, spec))
     });
-    for (number, (task, subtopology)) in tasks.enumerate() {
-        targets[number % members].0.push(task);
-        let mut processes = vec![group.members[number % members].process_id];
-        for member in (1..members).map(|step| (number + step) % members) {
+    for (task_index, (task, subtopology)) in tasks.enumerate() {
+        targets[task_index % members].0.push(task);
+        let mut processes = vec![group.members[task_index % members].process_id];
+        for member in (1..members).map(|step| (task_index + step) % members) {
             let process = group.members[member].process_id;
             let needs_standby = processes.len() <= group.standby_replicas as usize;
             if subtopology.is_stateful && needs_standby && !processes.contains(&process) {
@@ -59,44 +59,51 @@ fn round_robin(group: &TaskGroupSpec<'_>) -> TaskAssignment {
 }
 
 fn tags(list: &Value) -> Result<Vec<String>, String> {
-    Ok(text(list)?.split(',').filter(|tag| !tag.is_empty()).map(|tag| tag.trim().into()).collect())
+    Ok(str_of(list)?
+        .split(',')
+        .filter(|tag| !tag.is_empty())
+        .map(|tag| tag.trim().into())
+        .collect())
 }
 
 pub(super) fn config_of(
     configs: &Fields<'_>,
-    called: &AssignorCalls,
+    assignor_calls: &AssignorCalls,
 ) -> Result<GroupConfig, String> {
     let find = |name: &str| configs.find(&format!("group.streams.{name}"));
-    let number = |name: &str, default: i32| find(name).map_or(Ok(default), integer);
+    let integer_config = |name: &str, default: i32| find(name).map_or(Ok(default), integer);
     let bounded = |name: &str, value, min, max| -> Result<_, String> {
-        let bounds = (number(&format!("min.{name}"), min)?, number(&format!("max.{name}"), max)?);
-        Ok((number(name, value)?, bounds))
+        let bounds = (
+            integer_config(&format!("min.{name}"), min)?,
+            integer_config(&format!("max.{name}"), max)?,
+        );
+        Ok((integer_config(name, value)?, bounds))
     };
     let session = bounded("session.timeout.ms", 45_000, 45_000, 60_000)?;
     let heartbeat = bounded("heartbeat.interval.ms", 5_000, 5_000, 15_000)?;
     let assignment = bounded("assignment.interval.ms", 1_000, 0, 15_000)?;
     let offsets = bounded("task.offset.interval.ms", 60_000, 15_000, i32::MAX)?;
     let assignor = |name| -> Arc<dyn TaskAssignor + Send + Sync> {
-        Arc::new(RecordingAssignor { name, called: called.clone() })
+        Arc::new(RecordingAssignor { name, assignor_calls: assignor_calls.clone() })
     };
     let streams = StreamsConfig::default()
         .with_session_timeout_ms(session.0, session.1)
         .with_heartbeat_interval_ms(heartbeat.0, heartbeat.1)
         .with_assignment_interval_ms(assignment.0, assignment.1)
         .with_task_offset_interval_ms(offsets.0, offsets.1.0)
-        .with_initial_rebalance_delay_ms(number("initial.rebalance.delay.ms", 3_000)?)
+        .with_initial_rebalance_delay_ms(integer_config("initial.rebalance.delay.ms", 3_000)?)
         .with_standby_replicas(
-            number("num.standby.replicas", 0)?,
-            number("max.standby.replicas", 2)?,
+            integer_config("num.standby.replicas", 0)?,
+            integer_config("max.standby.replicas", 2)?,
         )
         .with_acceptable_recovery_lag(find("acceptable.recovery.lag").map_or(Ok(10_000), integer)?)
         .with_rack_aware_tags(find("rack.aware.assignment.tags").map_or(Ok(Vec::new()), tags)?)
-        .with_max_size(number("max.size", i32::MAX)? as usize)
+        .with_max_size(integer_config("max.size", i32::MAX)? as usize)
         .with_description_plugin(find("topology.description.plugin.class").is_some())
         .with_assignors(["sticky", "rota", "failing"].map(assignor).into());
     // This config has no effect.
     find("num.warmup.replicas");
-    configs.all_read()?;
+    configs.check_all_read()?;
     Ok(GroupConfig::default()
         // The vectors trigger offset expiration with an explicit step.
         .with_retention_check_interval_ms(i64::MAX)
@@ -107,18 +114,18 @@ pub(super) fn config_of(
 
 pub(super) fn overrides_of(configs: &Fields<'_>) -> Result<StreamsSettings, String> {
     let find = |name: &str| configs.find(&format!("streams.{name}"));
-    let number = |name| find(name).map(integer).transpose();
+    let integer_config = |name| find(name).map(integer).transpose();
     let mut overrides = StreamsSettings::default();
-    overrides.session_timeout_ms = number("session.timeout.ms")?;
-    overrides.heartbeat_interval_ms = number("heartbeat.interval.ms")?;
-    overrides.assignment_interval_ms = number("assignment.interval.ms")?;
-    overrides.initial_rebalance_delay_ms = number("initial.rebalance.delay.ms")?;
-    overrides.standby_replicas = number("num.standby.replicas")?;
-    overrides.task_offset_interval_ms = number("task.offset.interval.ms")?;
+    overrides.session_timeout_ms = integer_config("session.timeout.ms")?;
+    overrides.heartbeat_interval_ms = integer_config("heartbeat.interval.ms")?;
+    overrides.assignment_interval_ms = integer_config("assignment.interval.ms")?;
+    overrides.initial_rebalance_delay_ms = integer_config("initial.rebalance.delay.ms")?;
+    overrides.standby_replicas = integer_config("num.standby.replicas")?;
+    overrides.task_offset_interval_ms = integer_config("task.offset.interval.ms")?;
     overrides.acceptable_recovery_lag = find("acceptable.recovery.lag").map(integer).transpose()?;
     overrides.rack_aware_tags = find("rack.aware.assignment.tags").map(tags).transpose()?;
     overrides.assignor = find("assignor.name").and_then(Value::as_str).map(String::from);
     // This config has no effect.
     find("num.warmup.replicas");
-    configs.all_read().map(|()| overrides)
+    configs.check_all_read().map(|()| overrides)
 }

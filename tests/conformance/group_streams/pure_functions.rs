@@ -1,9 +1,9 @@
 //! Task reconciliation of one member, and topology configuration, without a coordinator.
 
 use super::values::{
-    ROLES, borrowed, task_list, tasks_of, topics_value, topology_of, without_empty_fields,
+    ROLES, as_slices, task_list, tasks_of, topics_value, topology_of, without_empty_fields,
 };
-use crate::fields::{Fields, integer, same};
+use crate::fields::{Fields, check_eq, integer};
 use crate::runner::Outcome;
 use kafka_coordination::group::MemberState;
 use kafka_coordination::group::streams::{
@@ -35,7 +35,7 @@ fn member_of(fields: &Fields<'_>) -> Result<CurrentTasks, String> {
         assigned: owned_of(fields.find("assigned"))?,
         pending: owned_of(fields.find("pending"))?,
     };
-    fields.all_read().map(|()| member)
+    fields.check_all_read().map(|()| member)
 }
 
 pub(super) fn reconcile_one_member(scenario: &Fields<'_>) -> Result<Outcome, String> {
@@ -43,29 +43,30 @@ pub(super) fn reconcile_one_member(scenario: &Fields<'_>) -> Result<Outcome, Str
     let member = member_of(&scenario.object("member")?)?;
     let lists = ROLES.iter().map(|(_, name)| task_list(&field("owned")[name]));
     let lists = lists.collect::<Result<Vec<_>, _>>()?;
-    let lists: Vec<_> = lists.iter().map(|list| borrowed(list)).collect();
+    let lists: Vec<_> = lists.iter().map(|list| as_slices(list)).collect();
     let report = TaskReport { active: &lists[0], standby: &lists[1], warmup: &lists[2] };
     let target = TaskTarget {
         epoch: scenario.integer("target_epoch")?,
         tasks: &tasks_of(field("target"))?,
         owned: (!field("owned").is_null()).then_some(report),
     };
-    let (here, elsewhere) = (tasks_of(field("same_process"))?, tasks_of(field("other_process"))?);
-    let holder = |role: TaskRole, task: &Task| {
-        if here.contains(role, task) {
+    let (same_process, other_process) =
+        (tasks_of(field("same_process"))?, tasks_of(field("other_process"))?);
+    let owner = |role: TaskRole, task: &Task| {
+        if same_process.contains(role, task) {
             Holder::SameProcess
-        } else if elsewhere.contains(role, task) {
+        } else if other_process.contains(role, task) {
             Holder::OtherProcess
         } else {
             Holder::None
         }
     };
     let expect = scenario.object("expect")?;
-    match reconcile(&member, &target, holder) {
-        Err(_) => same("error", &expect.integer("error")?, &110)?,
-        Ok(next) => same("member", &member_of(&expect)?, &next.unwrap_or(member))?,
+    match reconcile(&member, &target, owner) {
+        Err(_) => check_eq("error", &expect.integer("error")?, &110)?,
+        Ok(next) => check_eq("member", &member_of(&expect)?, &next.unwrap_or(member))?,
     }
-    Ok(Outcome::AsKafka)
+    Ok(Outcome::MatchesKafka)
 }
 
 pub(crate) fn configure_topology(scenario: &Fields<'_>) -> Result<Outcome, String> {
@@ -86,10 +87,11 @@ pub(crate) fn configure_topology(scenario: &Fields<'_>) -> Result<Outcome, Strin
             })
         }
     };
+    // `known_windows` names the Kafka defects that the scenario triggers.
     scenario.find("known_windows");
-    let (from_kafka, fixed) = (scenario.value("expect")?, scenario.find("expect_fixed"));
-    let mut expected = fixed.unwrap_or(from_kafka).clone();
+    let (kafka_value, expect_fixed) = (scenario.value("expect")?, scenario.find("expect_fixed"));
+    let mut expected = expect_fixed.unwrap_or(kafka_value).clone();
     expected["detail"].take();
-    same("configuration", &without_empty_fields(expected), &without_empty_fields(actual))?;
-    Ok(if fixed.is_some() { Outcome::Deviated } else { Outcome::AsKafka })
+    check_eq("configuration", &without_empty_fields(expected), &without_empty_fields(actual))?;
+    Ok(if expect_fixed.is_some() { Outcome::Deviated } else { Outcome::MatchesKafka })
 }

@@ -2,10 +2,10 @@
 
 use super::Replay;
 use super::values::{
-    borrowed, task_list, tasks_value, text, topics_value, topology_of, without_empty_fields,
+    as_slices, str_of, task_list, tasks_value, topics_value, topology_of, without_empty_fields,
 };
 use crate::fields::{Fields, integer};
-use crate::group_deviations::{Output, items};
+use crate::group_deviations::{OutputPair, array_items};
 use bytes::Bytes;
 use kafka_coordination::group::offsets::{
     Caller, CommitOffsets, FetchOffsets, OffsetToCommit, OffsetsAnswer, Producer,
@@ -22,29 +22,29 @@ fn list_of<'a, T>(
     value: Option<&'a Value>,
     read: impl Fn(&'a Value) -> Result<T, String>,
 ) -> Result<Option<Vec<T>>, String> {
-    value.map(|list| items(list).map(read).collect()).transpose()
+    value.map(|list| array_items(list).map(read).collect()).transpose()
 }
 
 fn offset_of(entry: &Value) -> Result<TaskOffset<'_>, String> {
     let (partition, offset) = (integer(&entry[1])?, integer(&entry[2])?);
-    Ok(TaskOffset { subtopology: text(&entry[0])?, partition, offset })
+    Ok(TaskOffset { subtopology: str_of(&entry[0])?, partition, offset })
 }
 
 impl Replay {
     pub(super) fn heartbeat(&mut self, step: &Fields<'_>) -> Result<(), String> {
         let request = step.object("request")?;
         let find = |key| request.find(key).filter(|value| !value.is_null());
-        let string = |key| find(key).map(text).transpose();
+        let string = |key| find(key).map(str_of).transpose();
         let topology = string("topology")?.map(|name| topology_of(&self.topologies[name]));
         let topology = topology.transpose()?;
         let tasks = |role| find(role).map(task_list).transpose();
         let tasks = [tasks("active")?, tasks("standby")?, tasks("warmup")?];
-        let [active, standby, warmup] = tasks.each_ref().map(|list| list.as_deref().map(borrowed));
-        let tags = list_of(find("tags"), |pair| Ok((text(&pair[0])?, text(&pair[1])?)))?;
+        let [active, standby, warmup] = tasks.each_ref().map(|list| list.as_deref().map(as_slices));
+        let tags = list_of(find("tags"), |pair| Ok((str_of(&pair[0])?, str_of(&pair[1])?)))?;
         let offsets = list_of(find("offsets"), offset_of)?;
         let end_offsets = list_of(find("end_offsets"), offset_of)?;
         let endpoint =
-            find("endpoint").map(|it| Ok::<_, String>((text(&it[0])?, integer(&it[1])?)));
+            find("endpoint").map(|it| Ok::<_, String>((str_of(&it[0])?, integer(&it[1])?)));
         let heartbeat = StreamsHeartbeat {
             group_id: request.string("group_id")?,
             member_id: request.string("member_id")?,
@@ -63,13 +63,15 @@ impl Replay {
             task_offsets: offsets.as_deref(),
             task_end_offsets: end_offsets.as_deref(),
             shutdown_application: find("shutdown").is_some_and(|it| it == true),
-            client_id: step.find("client_id").map_or(Ok("c"), text)?,
+            client_id: step.find("client_id").map_or(Ok("c"), str_of)?,
             client_host: "/10.0.0.1",
             version: step.find("version").map_or(Ok(1), integer)?,
         };
         let id = self.request;
-        self.with(|coordinator, env| coordinator.streams_heartbeat(id, &heartbeat, env));
-        request.all_read()
+        self.with_coordinator(|coordinator, env| {
+            coordinator.streams_heartbeat(id, &heartbeat, env);
+        });
+        request.check_all_read()
     }
 
     pub(super) fn classic_join(&mut self, step: &Fields<'_>) -> Result<(), String> {
@@ -86,22 +88,24 @@ impl Replay {
             protocols: &[GroupProtocol { name: "range", metadata: &Bytes::new() }],
         };
         let request = self.request;
-        self.with(|coordinator, env| coordinator.join(request, &join, env));
+        self.with_coordinator(|coordinator, env| coordinator.join(request, &join, env));
         Ok(())
     }
 
     /// Commits, fetches or deletes an offset. The scenario only checks whether the request is
     /// permitted, so call this on a copy.
-    pub(super) fn probe_offsets(
+    pub(super) fn try_offset_request(
         mut self,
         op: &str,
         step: &Fields<'_>,
         expect: &Fields<'_>,
-    ) -> Result<Vec<Output>, String> {
+    ) -> Result<Vec<OutputPair>, String> {
         let (request, group_id) = (self.request, step.string("group_id")?);
         if op == "reads_topic" {
             let partitions = [(step.string("topic")?, 0)];
-            self.with(|groups, env| groups.delete_offsets(request, group_id, &partitions, env));
+            self.with_coordinator(|groups, env| {
+                groups.delete_offsets(request, group_id, &partitions, env);
+            });
         } else if op == "may_fetch" {
             let (member_id, epoch) = (step.find("member_id"), step.integer("member_epoch")?);
             let member_id = member_id.and_then(Value::as_str);
@@ -112,7 +116,7 @@ impl Replay {
                 require_stable: false,
                 partitions: None,
             };
-            self.with(|groups, env| groups.fetch_offsets(request, &fetch, env));
+            self.with_coordinator(|groups, env| groups.fetch_offsets(request, &fetch, env));
         } else {
             let caller = Caller {
                 version: step.integer("version")?,
@@ -131,9 +135,11 @@ impl Replay {
             let commit = CommitOffsets { group_id, caller, retention_ms: None, offsets };
             if step.find("transactional").is_some_and(|it| it == true) {
                 let producer = Producer { id: 1, epoch: 0 };
-                self.with(|groups, env| groups.stage_offsets(request, producer, &commit, env));
+                self.with_coordinator(|groups, env| {
+                    groups.stage_offsets(request, producer, &commit, env);
+                });
             } else {
-                self.with(|groups, env| groups.commit_offsets(request, &commit, env));
+                self.with_coordinator(|groups, env| groups.commit_offsets(request, &commit, env));
             }
         }
         compare(&self.take_outputs().1.ok_or("no response")?, expect)
@@ -144,7 +150,7 @@ impl Replay {
 pub(super) fn compare(
     response: &GroupResponse,
     expect: &Fields<'_>,
-) -> Result<Vec<Output>, String> {
+) -> Result<Vec<OutputPair>, String> {
     let code = match response {
         GroupResponse::StreamsGroupHeartbeat(Ok(response)) => return heartbeat(response, expect),
         GroupResponse::StreamsGroupHeartbeat(Err(error)) => {
@@ -155,8 +161,8 @@ pub(super) fn compare(
             return Ok(vec![("response", expected, actual)]);
         }
         GroupResponse::Offsets(OffsetsAnswer::Delete(result)) => {
-            let reads = result.as_ref().is_ok_and(|refused| !refused.places().is_empty());
-            return Ok(vec![("reads", expect.value("reads")?.clone(), reads.into())]);
+            let is_subscribed = result.as_ref().is_ok_and(|refused| !refused.places().is_empty());
+            return Ok(vec![("reads", expect.value("reads")?.clone(), is_subscribed.into())]);
         }
         GroupResponse::Offsets(
             OffsetsAnswer::Commit(Err(error)) | OffsetsAnswer::Fetch(Err(error)),
@@ -172,7 +178,7 @@ pub(super) fn compare(
 fn heartbeat(
     response: &StreamsHeartbeatResponse,
     expect: &Fields<'_>,
-) -> Result<Vec<Output>, String> {
+) -> Result<Vec<OutputPair>, String> {
     let mut expected = json!({
         "settings": [5_000, 60_000, 10_000],
         "status": [],
@@ -204,11 +210,12 @@ fn heartbeat(
     }
     let field = |key, default| expect.find(key).cloned().unwrap_or(default);
     let epochs = response.topology_epochs;
-    let gate = json!([epochs.current, epochs.description.stored, epochs.description.failed]);
+    let topology_epochs =
+        json!([epochs.current, epochs.description.stored, epochs.description.failed]);
     Ok(vec![
         ("response", expected, actual),
         ("create", field("create", json!([])), topics_value(&response.topics_to_create)),
-        ("gate", field("gate", json!([0, -1, -1])), gate),
+        ("gate", field("gate", json!([0, -1, -1])), topology_epochs),
     ])
 }
 

@@ -1,8 +1,8 @@
 //! Compares the groups and timers that the scenario expects with the coordinator's.
 
 use super::Replay;
-use crate::fields::{Fields, same};
-use crate::group_deviations::Output;
+use crate::fields::{Fields, check_eq};
+use crate::group_deviations::OutputPair;
 use kafka_coordination::Monotonic;
 use kafka_coordination::group::GroupCoordinator;
 use kafka_coordination::group::streams::InspectedStreamsGroup;
@@ -29,20 +29,22 @@ impl Replay {
     }
 
     /// Fires a timer if it is due. It must be the earliest timer.
-    pub(super) fn fire(&mut self, timer: &str) -> Result<(), String> {
+    pub(super) fn fire_timer(&mut self, timer: &str) -> Result<(), String> {
         let deadline = |replay: &mut Self| replay.timers().get(timer).and_then(|(at, _)| *at);
         let before = deadline(self);
         if before.is_some_and(|at| at <= self.now) {
-            self.with(GroupCoordinator::handle_timeout);
-            same("another timer has fired", &false, &(deadline(self) == before))?;
+            self.with_coordinator(GroupCoordinator::handle_timeout);
+            check_eq("another timer has fired", &false, &(deadline(self) == before))?;
         }
         Ok(())
     }
 
-    pub(super) fn compare_state(&mut self, expect: &Fields<'_>) -> Result<[Output; 2], String> {
-        for (key, known) in [("groups", &mut self.groups), ("timers", &mut self.deadlines)] {
-            known.extend(expect.find(key).and_then(Value::as_object).cloned().unwrap_or_default());
-            known.retain(|_, value| !value.is_null());
+    pub(super) fn compare_state(&mut self, expect: &Fields<'_>) -> Result<[OutputPair; 2], String> {
+        for (key, expected_state) in [("groups", &mut self.groups), ("timers", &mut self.deadlines)]
+        {
+            expected_state
+                .extend(expect.find(key).and_then(Value::as_object).cloned().unwrap_or_default());
+            expected_state.retain(|_, value| !value.is_null());
         }
         let mut timers = self.timers();
         timers.retain(|_, (_, is_compared)| *is_compared);
@@ -61,15 +63,19 @@ impl Replay {
     }
 }
 
-/// Checks the invariants GS-1 and GS-3: an active task has at most one owner, and a task has one
-/// role in a member's assignment.
+/// Checks that an active task has at most one owner (invariant GS-1), and that a task has only one
+/// role in a member's assignment (invariant GS-3).
 fn check_task_owners(group: &InspectedStreamsGroup) -> Result<(), String> {
     let mut active = BTreeSet::new();
     for tasks in group.members.iter().map(|member| &member.tasks) {
-        let mut held = tasks.assigned.tasks.active.iter().chain(&tasks.pending.tasks.active);
-        same("a task with two active holders", &None, &held.find(|task| !active.insert(*task)))?;
+        let mut owned = tasks.assigned.tasks.active.iter().chain(&tasks.pending.tasks.active);
+        check_eq(
+            "a task with two active owners",
+            &None,
+            &owned.find(|task| !active.insert(*task)),
+        )?;
         let assigned: BTreeSet<_> = tasks.assigned.tasks.iter().map(|(_, task)| task).collect();
-        same("assigned tasks", &tasks.assigned.tasks.len(), &assigned.len())?;
+        check_eq("assigned tasks", &tasks.assigned.tasks.len(), &assigned.len())?;
     }
     Ok(())
 }

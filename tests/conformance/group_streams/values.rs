@@ -1,7 +1,7 @@
 //! Tasks and topologies, from and to the JSON of the vectors.
 
 use crate::fields::{Fields, integer};
-use crate::group_deviations::items;
+use crate::group_deviations::array_items;
 use kafka_coordination::group::streams::{StreamsGroupDescription, Task, TaskRole, Tasks};
 use kafka_coordination::group_record::{
     CopartitionGroup, InternalTopic, StreamsTopology, Subtopology,
@@ -24,24 +24,26 @@ fn list<T>(
     key: &str,
     read: impl Fn(&Value) -> Result<T, String>,
 ) -> Result<Vec<T>, String> {
-    fields.find(key).into_iter().flat_map(items).map(read).collect()
+    fields.find(key).into_iter().flat_map(array_items).map(read).collect()
 }
 
-pub(super) fn text(value: &Value) -> Result<&str, String> {
+pub(super) fn str_of(value: &Value) -> Result<&str, String> {
     value.as_str().ok_or_else(|| format!("not a string: {value}"))
 }
 
 fn string(value: &Value) -> Result<String, String> {
-    text(value).map(str::to_owned)
+    str_of(value).map(str::to_owned)
 }
 
 /// Reads the tasks of one role in the form of a request. Null means no tasks.
 pub(super) fn task_list(value: &Value) -> Result<Vec<(&str, Vec<i32>)>, String> {
     let entries = value.as_object().into_iter().flatten();
-    entries.map(|(id, it)| Ok((&**id, items(it).map(integer).collect::<Result<_, _>>()?))).collect()
+    entries
+        .map(|(id, it)| Ok((&**id, array_items(it).map(integer).collect::<Result<_, _>>()?)))
+        .collect()
 }
 
-pub(super) fn borrowed<'a>(list: &'a [(&'a str, Vec<i32>)]) -> Vec<(&'a str, &'a [i32])> {
+pub(super) fn as_slices<'a>(list: &'a [(&'a str, Vec<i32>)]) -> Vec<(&'a str, &'a [i32])> {
     list.iter().map(|(id, partitions)| (*id, &**partitions)).collect()
 }
 
@@ -59,7 +61,7 @@ pub(crate) fn topology_of(value: &Value) -> Result<StreamsTopology, String> {
     let fields = Fields::of(value)?;
     let subtopologies = list(&fields, "subtopologies", subtopology_of)?;
     let topology = StreamsTopology { epoch: fields.integer("epoch")?, subtopologies };
-    fields.all_read().map(|()| topology)
+    fields.check_all_read().map(|()| topology)
 }
 
 fn subtopology_of(value: &Value) -> Result<Subtopology, String> {
@@ -78,10 +80,10 @@ fn subtopology_of(value: &Value) -> Result<Subtopology, String> {
                 source_topic_regex: list(&fields, "expressions", integer)?,
                 repartition_source_topics: list(&fields, "repartitions", integer)?,
             };
-            fields.all_read().map(|()| group)
+            fields.check_all_read().map(|()| group)
         })?,
     };
-    fields.all_read().map(|()| subtopology)
+    fields.check_all_read().map(|()| subtopology)
 }
 
 fn topic_of(value: &Value) -> Result<InternalTopic, String> {
@@ -92,7 +94,7 @@ fn topic_of(value: &Value) -> Result<InternalTopic, String> {
         replication_factor: fields.find("replication_factor").map_or(Ok(0), integer)?,
         configs: list(&fields, "configs", |pair| Ok((string(&pair[0])?, string(&pair[1])?)))?,
     };
-    fields.all_read().map(|()| topic)
+    fields.check_all_read().map(|()| topic)
 }
 
 pub(crate) fn topics_value(topics: &[InternalTopic]) -> Value {

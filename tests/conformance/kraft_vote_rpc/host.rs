@@ -32,7 +32,7 @@ pub(super) struct Host {
     log: Vec<Batch>,
     now: Monotonic,
     outputs: Outputs,
-    sending: Vec<(i32, Correlation, Value)>,
+    unreported_requests: Vec<(i32, Correlation, Value)>,
     /// The requests that were sent, in order.
     sent: Vec<Correlation>,
     /// The API and version of each received request, in order.
@@ -53,7 +53,7 @@ impl Host {
             log,
             now,
             outputs: Outputs::default(),
-            sending: Vec::new(),
+            unreported_requests: Vec::new(),
             sent: Vec::new(),
             received: Vec::new(),
         })
@@ -89,7 +89,7 @@ impl Host {
     }
 
     /// Returns the base offset of the batch that contains `offset`.
-    pub(super) fn batch_base(&self, offset: i64) -> i64 {
+    pub(super) fn batch_base_offset(&self, offset: i64) -> i64 {
         let batch = self.log.iter().find(|batch| batch.last_offset >= offset);
         batch.map_or(offset, |batch| batch.base_offset.min(offset))
     }
@@ -119,7 +119,7 @@ impl Host {
                     let (api, data) = messages::sent(&request);
                     let address = json!({"id": to.id, "host": to.host.as_str(), "port": to.port});
                     let value = json!({"to": address, "api": api, "data": data});
-                    self.sending.push((to.id, correlation, value));
+                    self.unreported_requests.push((to.id, correlation, value));
                 }
                 ReplicaEffect::Reply { request, reply } => {
                     let data = messages::reply(self, request, &reply);
@@ -157,8 +157,8 @@ impl Host {
     /// The outputs since the last call, in the order of the vectors.
     pub(super) fn take_outputs(&mut self) -> Outputs {
         let mut outputs = std::mem::take(&mut self.outputs);
-        self.sending.sort_by_key(|(to, correlation, _)| (*to, *correlation));
-        for (_, correlation, mut value) in self.sending.drain(..) {
+        self.unreported_requests.sort_by_key(|(to, correlation, _)| (*to, *correlation));
+        for (_, correlation, mut value) in self.unreported_requests.drain(..) {
             value["n"] = json!(self.sent.len());
             self.sent.push(correlation);
             outputs.sent.push(messages::normalised_message(&value));

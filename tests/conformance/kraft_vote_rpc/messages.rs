@@ -19,33 +19,35 @@ use serde_json::{Map, Value, json};
 /// Normalises a message: drops optional fields that have their default, masks error messages and
 /// sorts endpoints.
 pub(super) fn normalised_message(value: &Value) -> Value {
-    const SETS: [&str; 2] = ["listeners", "leader_endpoints"];
+    const UNORDERED_FIELDS: [&str; 2] = ["listeners", "leader_endpoints"];
     match value {
-        Value::Object(members) => {
-            let mut kept = Map::new();
-            for (name, member) in members {
+        Value::Object(fields) => {
+            let mut normalised = Map::new();
+            for (name, field) in fields {
                 let is_default = match name.as_str() {
                     "diverging_epoch" | "snapshot_id" => {
-                        member["epoch"] == -1 && member["end_offset"] == -1
+                        field["epoch"] == -1 && field["end_offset"] == -1
                     }
-                    "node_endpoints" => member.as_array().is_some_and(Vec::is_empty),
+                    "node_endpoints" => field.as_array().is_some_and(Vec::is_empty),
                     _ => false,
                 };
                 if is_default {
                     continue;
                 }
-                let mut member = match (name.as_str(), member.as_str()) {
+                let mut field = match (name.as_str(), field.as_str()) {
                     ("error_message", Some(string)) if !string.is_empty() => json!("text"),
-                    _ => normalised_message(member),
+                    _ => normalised_message(field),
                 };
-                if let (true, Value::Array(set)) = (SETS.contains(&name.as_str()), &mut member) {
+                if let (true, Value::Array(set)) =
+                    (UNORDERED_FIELDS.contains(&name.as_str()), &mut field)
+                {
                     set.sort_by_key(Value::to_string);
                 }
-                kept.insert(name.clone(), member);
+                normalised.insert(name.clone(), field);
             }
-            Value::Object(kept)
+            Value::Object(normalised)
         }
-        Value::Array(members) => members.iter().map(normalised_message).collect(),
+        Value::Array(elements) => elements.iter().map(normalised_message).collect(),
         value => value.clone(),
     }
 }
@@ -60,13 +62,13 @@ fn key(fields: &Fields<'_>, id: &str, directory: &str) -> Result<Option<ReplicaK
 fn partition<'a>(data: &Fields<'a>, list: &str) -> Result<Option<Fields<'a>>, String> {
     let [topic] = data.list(list)? else { return Ok(None) };
     let topic = Fields::of(topic)?;
-    let is_named = topic.find("topic_name").is_some() || topic.find("topic_id").is_some();
+    let is_other_topic = topic.find("topic_name").is_some() || topic.find("topic_id").is_some();
     let [partition] = topic.list("partitions")? else { return Ok(None) };
     let partition = Fields::of(partition)?;
-    let is_numbered =
+    let is_other_partition =
         partition.find("partition_index").is_some() || partition.find("partition").is_some();
-    topic.all_read()?;
-    Ok(Some(partition).filter(|_| !is_named && !is_numbered))
+    topic.check_all_read()?;
+    Ok(Some(partition).filter(|_| !is_other_topic && !is_other_partition))
 }
 
 /// Delivers a request to the replica, as the second part of a step.
@@ -80,9 +82,9 @@ pub(super) fn request(
     let id = RequestId(step.integer("request")?);
     let data = step.object("data")?;
     let listener = ListenerName::new(step.string("listener")?);
-    let own = host.replica.config().cluster_id.clone();
+    let local_cluster_id = host.replica.config().cluster_id.clone();
     let cluster_id = match data.find("cluster_id") {
-        None => Some(&*own),
+        None => Some(&*local_cluster_id),
         Some(Value::Null) => None,
         Some(string) => Some(string.as_str().ok_or("not a cluster id")?),
     };
@@ -94,8 +96,8 @@ pub(super) fn request(
     let found = partition(&data, "topics")?;
     let header =
         RequestHeader { cluster_id, is_metadata_partition: found.is_some(), version, listener };
-    let partition = found.unwrap_or_else(Fields::none);
-    let number = |name: &str| partition.find(name).map_or(Ok(0), integer::<i32>);
+    let partition = found.unwrap_or_else(Fields::empty);
+    let i32_field = |name: &str| partition.find(name).map_or(Ok(0), integer::<i32>);
     let offset = |name: &str| partition.find(name).map_or(Ok(0), integer::<i64>);
     let voter = key(&data, "voter_id", "")?.map(|voter| {
         let bits = partition.find("voter_directory_id").map_or(Ok(0), uuid)?;
@@ -108,8 +110,11 @@ pub(super) fn request(
             let request = VoteRequest {
                 voter,
                 candidate: candidate.unwrap_or(ReplicaKey::without_directory(-1)),
-                epoch: number("replica_epoch")?,
-                log_end: OffsetAndEpoch::new(offset("last_offset")?, number("last_offset_epoch")?),
+                epoch: i32_field("replica_epoch")?,
+                log_end: OffsetAndEpoch::new(
+                    offset("last_offset")?,
+                    i32_field("last_offset_epoch")?,
+                ),
                 is_pre_vote: partition.find("pre_vote") == Some(&Value::Bool(true)),
             };
             host.replica.handle_vote(id, &header, &request, random, now);
@@ -117,8 +122,8 @@ pub(super) fn request(
         "BEGIN_QUORUM_EPOCH" => {
             let request = BeginQuorumEpochRequest {
                 voter,
-                leader_id: number("leader_id")?,
-                epoch: number("leader_epoch")?,
+                leader_id: i32_field("leader_id")?,
+                epoch: i32_field("leader_epoch")?,
                 leader_endpoints: endpoints(list("leader_endpoints"))?,
             };
             host.replica.handle_begin_quorum_epoch(id, &header, &request, random, now);
@@ -134,8 +139,8 @@ pub(super) fn request(
                 candidates.push(ReplicaKey::without_directory(integer(candidate)?));
             }
             let request = EndQuorumEpochRequest {
-                leader_id: number("leader_id")?,
-                epoch: number("leader_epoch")?,
+                leader_id: i32_field("leader_id")?,
+                epoch: i32_field("leader_epoch")?,
                 preferred_candidates: candidates,
                 leader_endpoints: endpoints(list("leader_endpoints"))?,
             };
@@ -149,8 +154,8 @@ pub(super) fn request(
             partition.find("log_start_offset");
             let request = FetchRecordsRequest {
                 replica: ReplicaKey::from_wire(replica, directory),
-                leader_epoch: number("current_leader_epoch")?,
-                log_end: OffsetAndEpoch::new(fetch_offset, number("last_fetched_epoch")?),
+                leader_epoch: i32_field("current_leader_epoch")?,
+                log_end: OffsetAndEpoch::new(fetch_offset, i32_field("last_fetched_epoch")?),
                 max_wait_ms: data.integer("max_wait_ms")?,
                 max_bytes: 1 << 20,
                 high_watermark: match partition.find("high_watermark").map(integer).transpose()? {
@@ -159,14 +164,14 @@ pub(super) fn request(
                     Some(known) => KnownHighWatermark::At(known),
                 },
             };
-            let base = host.batch_base(fetch_offset);
+            let base = host.batch_base_offset(fetch_offset);
             host.replica.handle_fetch(id, &header, &request, base, random, now);
         }
         api => return Err(format!("unknown request {api}")),
     }
     if header.is_metadata_partition {
-        partition.all_read()?;
-        data.all_read()?;
+        partition.check_all_read()?;
+        data.check_all_read()?;
     }
     Ok(())
 }
@@ -215,7 +220,7 @@ fn voter_change(
         }
         _ => return Ok(false),
     }
-    data.all_read()?;
+    data.check_all_read()?;
     Ok(true)
 }
 
@@ -251,7 +256,7 @@ fn response_of<T>(
             let (leader_id, epoch) = leader(&fields)?;
             let code = self::error(&fields)?;
             let body = body(&fields)?;
-            fields.all_read()?;
+            fields.check_all_read()?;
             Some(PartitionAnswer { error: code, leader_id, epoch, body })
         }
         None => None,
@@ -287,7 +292,7 @@ pub(super) fn response(
         }
         api => return Err(format!("unknown response {api}")),
     };
-    data.all_read()?;
+    data.check_all_read()?;
     host.replica.handle_response(correlation, response, random, host.now());
     Ok(())
 }
@@ -325,7 +330,7 @@ fn fetched(data: &Fields<'_>) -> Result<Answer<FetchedRecords<Vec<LogBatch>>>, S
         records: batches.collect::<Result<_, String>>()?,
     };
     let code = self::error(&fields)?;
-    fields.all_read()?;
+    fields.check_all_read()?;
     let partition = Some(PartitionAnswer { error: code, leader_id, epoch, body });
     Ok(Answer { error, partition, nodes: nodes(data)? })
 }
@@ -479,7 +484,7 @@ pub(super) fn reply(host: &Host, request: RequestId, reply: &Reply) -> Value {
         Reply::VoterChange { result, leader } => {
             let code = result.as_ref().map_or_else(ChangeError::code, |()| ErrorCode::None).code();
             let index = usize::try_from(request.0).expect("requests are counted");
-            let (api, _) = host.received.get(index).expect("it came");
+            let (api, _) = host.received.get(index).expect("the request was received");
             if api == "UPDATE_RAFT_VOTER" {
                 let mut data = json!({"error_code": code});
                 if let Some(leader) = leader {

@@ -2,7 +2,7 @@
 //! after a push, plugin call results, and describe statuses.
 
 use super::{description_epochs, error, optional_stored_epoch, optional_topology_epoch};
-use crate::fields::{Fields, integer, same};
+use crate::fields::{Fields, check_eq, integer};
 use crate::runner::Outcome;
 use crate::topology_backoff::{NoJitter, window, without_jitter};
 use crate::value::optional_string;
@@ -17,9 +17,9 @@ use kafka_coordination::{ErrorCode, Monotonic};
 const GROUP: &str = "g";
 
 /// A shard in which every group id resolves to this streams group.
-struct Present(StreamsGroup);
+struct SingleGroupShard(StreamsGroup);
 
-impl Groups for Present {
+impl Groups for SingleGroupShard {
     fn latest(&self, _: &str) -> Option<StreamsGroup> {
         Some(self.0)
     }
@@ -73,7 +73,7 @@ pub(super) fn description_request(scenario: &Fields<'_>) -> Result<Outcome, Stri
     let expect = scenario.object("expect")?;
     let expected =
         (expect.boolean("topology_description_required")?, window(expect.value("backoff_after")?)?);
-    expect.all_read()?;
+    expect.check_all_read()?;
 
     let mut backoff = Backoff::new(without_jitter(), 0);
     if let Some(before) = before {
@@ -82,22 +82,22 @@ pub(super) fn description_request(scenario: &Fields<'_>) -> Result<Outcome, Stri
     let requested = heartbeat.wanted().filter(|_| has_plugin);
     let is_requested = requested
         .is_some_and(|epoch| backoff.arm_if_not_active(GROUP, epoch.get(), &mut NoJitter, now));
-    same("kernels", &expected, &(is_requested, backoff.get(GROUP).copied()))?;
+    check_eq("pure functions", &expected, &(is_requested, backoff.get(GROUP).copied()))?;
 
-    let mut state = manager(has_plugin).export().expect("no effect waits");
+    let mut state = manager(has_plugin).export().expect("no effect is pending");
     state.push_windows.extend(before.map(|before| (GROUP.into(), before)));
     let config = manager(has_plugin).config().clone();
     let mut manager = TopologyManager::import(config, &state).map_err(|it| it.to_string())?;
-    let is_requested = manager.heartbeat(&heartbeat, &Present(group), &mut NoJitter, now);
-    same("manager", &expected, &(is_requested, manager.push_window(GROUP).copied()))?;
-    Ok(Outcome::AsKafka)
+    let is_requested = manager.heartbeat(&heartbeat, &SingleGroupShard(group), &mut NoJitter, now);
+    check_eq("manager", &expected, &(is_requested, manager.push_window(GROUP).copied()))?;
+    Ok(Outcome::MatchesKafka)
 }
 
 pub(super) fn backoff_after_push(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let now = Monotonic::from_millis(scenario.integer("now_ms")?);
     let pushed =
         optional_topology_epoch(scenario.value("pushed_epoch")?)?.ok_or("a push without epoch")?;
-    let written = match optional_string(scenario.value("write_error")?)? {
+    let write_result = match optional_string(scenario.value("write_error")?)? {
         None => Ok(()),
         Some(name) => Err(error(name)?),
     };
@@ -106,12 +106,12 @@ pub(super) fn backoff_after_push(scenario: &Fields<'_>) -> Result<Outcome, Strin
         backoff.insert(GROUP.into(), before);
     }
     let expect = scenario.object("expect")?;
-    same("error passed on", &expect.boolean("error_passed_on")?, &written.is_err())?;
-    topology::settle(&mut backoff, GROUP, pushed, written, &mut NoJitter, now);
+    check_eq("error passed on", &expect.boolean("error_passed_on")?, &write_result.is_err())?;
+    topology::settle(&mut backoff, GROUP, pushed, write_result, &mut NoJitter, now);
     let after = backoff.get(GROUP).copied();
-    same("window", &window(expect.value("backoff_after")?)?, &after)?;
-    expect.all_read()?;
-    Ok(Outcome::AsKafka)
+    check_eq("window", &window(expect.value("backoff_after")?)?, &after)?;
+    expect.check_all_read()?;
+    Ok(Outcome::MatchesKafka)
 }
 
 /// Returns the result that the broker reports for a plugin call with this behaviour.
@@ -133,7 +133,7 @@ fn plugin_result(behaviour: &str) -> Result<Ending, String> {
 
 pub(super) fn plugin_outcome(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let behaviour = optional_string(scenario.value("plugin_behaviour")?)?;
-    // Without a plugin, set is never called and delete succeeds trivially.
+    // Without a plugin, no description is ever stored, and a deletion succeeds trivially.
     let (set, delete) = match behaviour {
         None => (Ending::NotCalled, Ending::Done),
         Some(behaviour) => (plugin_result(behaviour)?, plugin_result(behaviour)?),
@@ -147,8 +147,8 @@ pub(super) fn plugin_outcome(scenario: &Fields<'_>) -> Result<Outcome, String> {
     };
     let expected = expect.object("set")?;
     let expected_set = (expected.string("kind")?, optional_string(expected.value("message")?)?);
-    same("set", &expected_set, &(kind, message.as_deref()))?;
-    expected.all_read()?;
+    check_eq("set", &expected_set, &(kind, message.as_deref()))?;
+    expected.check_all_read()?;
 
     let actual = if delete.is_done() {
         (ErrorCode::None, None)
@@ -158,10 +158,10 @@ pub(super) fn plugin_outcome(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let expected = expect.object("delete")?;
     let expected_delete =
         (error(expected.string("error")?)?, optional_string(expected.value("message")?)?);
-    same("delete", &expected_delete, &actual)?;
-    expected.all_read()?;
-    expect.all_read()?;
-    Ok(Outcome::AsKafka)
+    check_eq("delete", &expected_delete, &actual)?;
+    expected.check_all_read()?;
+    expect.check_all_read()?;
+    Ok(Outcome::MatchesKafka)
 }
 
 pub(super) fn describe(scenario: &Fields<'_>) -> Result<Outcome, String> {
@@ -178,19 +178,19 @@ pub(super) fn describe(scenario: &Fields<'_>) -> Result<Outcome, String> {
     let (was_called, status) = match manager(has_plugin).describe(&described) {
         Describe::Answer(status) => (false, status),
         Describe::Ask(_) => {
-            let ending = match behaviour.ok_or("the plugin must not be called")? {
+            let result = match behaviour.ok_or("the plugin must not be called")? {
                 "success" => GetEnding::Found,
                 "returns_null_value" => GetEnding::Missing,
                 _ => GetEnding::Failed,
             };
-            (true, ending.status())
+            (true, result.status())
         }
     };
-    same("plugin called", &expect.boolean("plugin_called")?, &was_called)?;
-    same("status", &expect.integer("status_code")?, &status.code())?;
-    same("name", &expect.string("topology_description_status")?, &status.name())?;
+    check_eq("plugin called", &expect.boolean("plugin_called")?, &was_called)?;
+    check_eq("status", &expect.integer("status_code")?, &status.code())?;
+    check_eq("name", &expect.string("topology_description_status")?, &status.name())?;
     let is_present = status == DescriptionStatus::Available;
-    same("description", &expect.boolean("description_present")?, &is_present)?;
-    expect.all_read()?;
-    Ok(Outcome::AsKafka)
+    check_eq("description", &expect.boolean("description_present")?, &is_present)?;
+    expect.check_all_read()?;
+    Ok(Outcome::MatchesKafka)
 }

@@ -4,12 +4,12 @@ mod decisions;
 mod shard;
 
 use crate::fields::Fields;
-use crate::runner::{Outcome, Subject};
+use crate::runner::{Outcome, VectorSuite};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::topology::{Belief, StoredEpoch, TopologyEpoch};
 
-pub(crate) const SUBJECT: Subject =
-    Subject { folder: "topology_epoch", documentation: &[], replay };
+pub(crate) const SUITE: VectorSuite =
+    VectorSuite { folder: "topology_epoch", excluded_files: &[], replay };
 
 fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     // Five kinds of scenario, each with a field that the others do not have.

@@ -2,7 +2,7 @@
 //! offsets, other records) is taken from the vectors.
 
 use super::{error, optional_topology_epoch};
-use crate::fields::{Fields, each_step, same};
+use crate::fields::{Fields, check_eq, each_step};
 use crate::pins;
 use crate::runner::Outcome;
 use kafka_coordination::group_record::{
@@ -24,7 +24,7 @@ const NOW: Monotonic = Monotonic::from_millis(0);
 struct Group {
     kind: String,
     members: BTreeSet<String>,
-    current: Option<TopologyEpoch>,
+    topology_epoch: Option<TopologyEpoch>,
     value: StreamsGroupMetadataValue,
     has_offsets: bool,
 }
@@ -36,7 +36,7 @@ impl Group {
         let stored_epochs = Belief::of_value(&self.value).ok()?;
         let life = if self.members.is_empty() { Life::Empty } else { Life::Live };
         (self.kind == "streams").then_some(StreamsGroup {
-            current: self.current,
+            current: self.topology_epoch,
             belief: stored_epochs,
             life,
         })
@@ -49,9 +49,9 @@ fn streams(shard: &Shard, group_id: &str) -> Option<StreamsGroup> {
 
 /// A `Groups` that reports one state as both latest and committed, for synchronous queries of a
 /// `TopologyManager`.
-struct Latest<'a>(&'a Shard);
+struct ShardView<'a>(&'a Shard);
 
-impl Groups for Latest<'_> {
+impl Groups for ShardView<'_> {
     fn latest(&self, group_id: &str) -> Option<StreamsGroup> {
         streams(self.0, group_id)
     }
@@ -84,7 +84,7 @@ struct OperationResult {
     /// The groups whose record the operation writes.
     written: Vec<String>,
     /// Whether the records may be written non-atomically, in several batches.
-    may_split: bool,
+    is_non_atomic: bool,
 }
 
 impl OperationResult {
@@ -92,7 +92,7 @@ impl OperationResult {
         Self { result: result.into(), ..Self::default() }
     }
 
-    fn refused(error: ErrorCode) -> Self {
+    fn rejected(error: ErrorCode) -> Self {
         Self { error: Some(error), ..Self::default() }
     }
 }
@@ -108,7 +108,7 @@ pub(super) fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     for group in scenario.list("groups")? {
         let fields = Fields::of(group)?;
         latest.insert(fields.string("group_id")?.to_owned(), initial_group(&fields)?);
-        fields.all_read()?;
+        fields.check_all_read()?;
     }
     let has_plugin = scenario.boolean("plugin_configured")?;
     let is_committed_at_once = scenario.boolean("auto_commit")?;
@@ -121,12 +121,12 @@ pub(super) fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
             replay.committed = replay.latest.clone();
         } else {
             let changed = changes(&before.1, &replay.committed, committed_state);
-            same("committed", expect.value("changed_committed_groups")?, &changed)?;
+            check_eq("committed", expect.value("changed_committed_groups")?, &changed)?;
         }
         let changed = changes(&before.0, &replay.latest, latest_state);
-        same("latest", expect.value("changed_groups")?, &changed)
+        check_eq("latest", expect.value("changed_groups")?, &changed)
     })?;
-    Ok(Outcome::AsKafka)
+    Ok(Outcome::MatchesKafka)
 }
 
 impl Replay {
@@ -155,15 +155,15 @@ impl Replay {
             _ => self.operation(op, step)?,
         };
         let actual = response.error.unwrap_or(ErrorCode::None);
-        same("error", &error(expect.string("error")?)?, &actual)?;
-        same("result", expect.value("result")?, &response.result)?;
+        check_eq("error", &error(expect.string("error")?)?, &actual)?;
+        check_eq("result", expect.value("result")?, &response.result)?;
         if let Some(expected) = expect.find("records") {
             let records: Result<_, _> = response.written.iter().map(|id| self.record(id)).collect();
-            same("records", expected, &Value::Array(records?))?;
+            check_eq("records", expected, &Value::Array(records?))?;
         }
         if let Some(is_atomic) = expect.find("atomic") {
-            let expected = response.error.is_none().then_some(!response.may_split);
-            same("atomic", &is_atomic.as_bool(), &expected)?;
+            let expected = response.error.is_none().then_some(!response.is_non_atomic);
+            check_eq("atomic", &is_atomic.as_bool(), &expected)?;
         }
         Ok(())
     }
@@ -173,19 +173,19 @@ impl Replay {
             "mark_uncertain" => {
                 let is_push = step.boolean("mark_when_none")?;
                 let caller = if is_push { Caller::Push } else { Caller::Delete };
-                let (may_call, written) = self.mark(step.string("group_id")?, caller);
+                let (may_call, written) = self.mark_uncertain(step.string("group_id")?, caller);
                 Ok(OperationResult { written, ..OperationResult::of(may_call) })
             }
             "mark_uncertain_batch" => {
                 let (mut marked, mut written) = (BTreeSet::new(), Vec::new());
                 for group_id in strings(step.list("group_ids")?)? {
-                    let (may_call, write) = self.mark(group_id, Caller::Delete);
+                    let (may_call, write) = self.mark_uncertain(group_id, Caller::Delete);
                     written.extend(write);
                     marked.extend(may_call.then_some(group_id));
                 }
                 Ok(OperationResult {
                     written,
-                    may_split: true,
+                    is_non_atomic: true,
                     ..OperationResult::of(marked.into_iter().collect::<Vec<_>>())
                 })
             }
@@ -197,7 +197,7 @@ impl Replay {
             "finalize_after_delete_batch" => {
                 let group_ids = strings(step.list("group_ids")?)?;
                 let written = group_ids.into_iter().flat_map(|id| self.finalize(id)).collect();
-                Ok(OperationResult { written, may_split: true, ..OperationResult::default() })
+                Ok(OperationResult { written, is_non_atomic: true, ..OperationResult::default() })
             }
             "groups_with_stored_description" => {
                 let ids = strings(step.list("group_ids")?)?.into_iter().filter(|id| {
@@ -210,13 +210,13 @@ impl Replay {
             }
             "groups_needing_cleanup" => {
                 let groups = self.committed.iter().filter(|(_, group)| {
-                    let wants = group.streams().is_some_and(|it| it.wants_cleanup());
-                    wants && !group.has_offsets
+                    let needs_cleanup = group.streams().is_some_and(|it| it.wants_cleanup());
+                    needs_cleanup && !group.has_offsets
                 });
                 Ok(OperationResult::of(groups.map(|(id, _)| id.clone()).collect::<Vec<_>>()))
             }
             "should_expire" => Ok(match self.latest.get(step.string("group_id")?) {
-                None => OperationResult::refused(ErrorCode::GroupIdNotFound),
+                None => OperationResult::rejected(ErrorCode::GroupIdNotFound),
                 Some(group) => OperationResult::of(self.may_expire(group)),
             }),
             "validate_push" => self.validate(step),
@@ -224,7 +224,7 @@ impl Replay {
         }
     }
 
-    fn mark(&mut self, group_id: &str, caller: Caller) -> (bool, Vec<String>) {
+    fn mark_uncertain(&mut self, group_id: &str, caller: Caller) -> (bool, Vec<String>) {
         match mark(streams(&self.latest, group_id).as_ref(), caller) {
             Mark::Refused => (false, Vec::new()),
             Mark::Covered => (true, Vec::new()),
@@ -242,7 +242,7 @@ impl Replay {
         let group_id = step.string("group_id")?;
         let pushed = step.integer("pushed_epoch")?;
         let Some(group) = streams(&self.latest, group_id) else {
-            return Ok(OperationResult::refused(ErrorCode::GroupIdNotFound));
+            return Ok(OperationResult::rejected(ErrorCode::GroupIdNotFound));
         };
         let stored_epochs = match (TopologyEpoch::new(pushed), op) {
             (Some(pushed), "set_stored") => after_set(group.belief, pushed),
@@ -250,7 +250,7 @@ impl Replay {
             (None, _) => {
                 // Kafka treats -1 as an epoch, takes the maximum of the two epochs, and so records
                 // that nothing is stored. The crate cannot express such a push, see `validate`.
-                pins::deviate("push of epoch -1 recorded");
+                pins::report_deviation("push of epoch -1 recorded");
                 Belief::from_record(pushed, -1).map_err(|error| error.to_string())?
             }
         };
@@ -271,16 +271,16 @@ impl Replay {
         let latest = streams(&self.latest, request.group_id);
         let group = streams(&self.committed, request.group_id)
             .map(|it| StreamsGroup { current: latest.and_then(|it| it.current), ..it });
-        let members = Latest(&self.committed);
+        let members = ShardView(&self.committed);
         let has_member = |member_id: &str| members.has_member(request.group_id, member_id);
         Ok(match request.validate(group.as_ref(), has_member) {
             Ok(_) => OperationResult::default(),
             Err(PushError::WrongEpoch { pushed: -1, current: None }) => {
                 // Kafka accepts a push with epoch -1 for a group without a topology.
-                pins::deviate("push of epoch -1 refused");
+                pins::report_deviation("push of epoch -1 refused");
                 OperationResult::default()
             }
-            Err(error) => OperationResult::refused(error.code()),
+            Err(error) => OperationResult::rejected(error.code()),
         })
     }
 
@@ -329,32 +329,32 @@ impl Replay {
         let group_id = step.string("group_id")?;
         let (member_id, member_epoch) = (step.string("member_id")?, step.integer("member_epoch")?);
         let topology = optional_topology_epoch(step.value("topology_epoch")?)?;
-        let known = streams(&self.latest, group_id);
-        let stored_epochs = known.map_or(Belief::NEW, |group| group.belief);
+        let existing = streams(&self.latest, group_id);
+        let stored_epochs = existing.map_or(Belief::NEW, |group| group.belief);
         expect.value("atomic")?;
         if error(expect.string("error")?)? != ErrorCode::None {
-            same("result", &&Value::Null, &expect.value("result")?)?;
-            return same("records", &0, &expect.list("records")?.len());
+            check_eq("result", &&Value::Null, &expect.value("result")?)?;
+            return check_eq("records", &0, &expect.list("records")?.len());
         }
         for record in expect.list("records")? {
             let fields = Fields::of(record)?;
-            same("group", &group_id, &fields.string("group_id")?)?;
-            let mut given = group_value(&fields.object("value")?, "epoch")?;
-            if known.is_none() {
+            check_eq("group", &group_id, &fields.string("group_id")?)?;
+            let mut record_value = group_value(&fields.object("value")?, "epoch")?;
+            if existing.is_none() {
                 // The group is new, or replaces an empty group of another type.
                 let group = Group {
                     kind: String::from("streams"),
                     members: BTreeSet::new(),
-                    current: topology,
-                    value: given.clone(),
+                    topology_epoch: topology,
+                    value: record_value.clone(),
                     has_offsets: false,
                 };
                 self.latest.insert(group_id.to_owned(), group);
             }
             let group = self.latest.get_mut(group_id).ok_or("a heartbeat without group")?;
-            stored_epochs.put_into(&mut given);
-            group.value = given;
-            same("record", &record, &&self.record(group_id)?)?;
+            stored_epochs.put_into(&mut record_value);
+            group.value = record_value;
+            check_eq("record", &record, &&self.record(group_id)?)?;
         }
         let Some(group) = self.latest.get_mut(group_id) else {
             return Err(String::from("a heartbeat without group"));
@@ -362,7 +362,7 @@ impl Replay {
         match member_epoch {
             0 => {
                 // A joining member supplies the topology of a group that has none.
-                group.current = group.current.or(topology);
+                group.topology_epoch = group.topology_epoch.or(topology);
                 group.members.insert(member_id.to_owned());
             }
             // None of these members is static, so every leave is permanent.
@@ -371,13 +371,17 @@ impl Replay {
         }
         let result = expect.object("result")?;
         result.value("member_epoch")?;
-        same("stored epochs for the gate", &super::description_epochs(&result)?, &stored_epochs)?;
-        same(
-            "epoch for the gate",
-            &optional_topology_epoch(result.value("current_topology_epoch")?)?,
-            &group.current,
+        check_eq(
+            "stored epochs in the heartbeat result",
+            &super::description_epochs(&result)?,
+            &stored_epochs,
         )?;
-        result.all_read()
+        check_eq(
+            "topology epoch in the heartbeat result",
+            &optional_topology_epoch(result.value("current_topology_epoch")?)?,
+            &group.topology_epoch,
+        )?;
+        result.check_all_read()
     }
 
     /// Applies the expected deletions and conversions of groups, which are the host's job.
@@ -398,7 +402,7 @@ impl Replay {
                     .then(|| String::from("?"))
                     .into_iter()
                     .collect(),
-                current: None,
+                topology_epoch: None,
                 value: default_group_value(),
                 has_offsets: false,
             };
@@ -418,7 +422,7 @@ impl Replay {
         let records = expect.list("records")?.iter();
         let tombstones = records.filter(|it| it["type"] == "STREAMS_GROUP_METADATA");
         let tombstones: BTreeSet<_> = tombstones.filter_map(|it| it["group_id"].as_str()).collect();
-        same("expired", &tombstones, &expired)
+        check_eq("expired", &tombstones, &expired)
     }
 
     /// Checks that the manager defers a classic join exactly when Kafka does.
@@ -426,10 +430,10 @@ impl Replay {
         let is_handled = step.boolean("topology_cleanup_handled")?;
         step.string("member_id")?;
         expect.value("response_error")?;
-        let latest = Latest(&self.latest);
+        let latest = ShardView(&self.latest);
         let join = manager(!is_handled).classic_join(step.string("group_id")?, &latest, NOW);
         let must_wait = matches!(join, ClassicJoin::Pending(_));
-        same("must wait", expect.value("result")?, &Value::Bool(must_wait))
+        check_eq("must wait", expect.value("result")?, &Value::Bool(must_wait))
     }
 }
 
@@ -442,7 +446,7 @@ fn initial_group(fields: &Fields<'_>) -> Result<Group, String> {
     }
     Ok(Group {
         members: strings(fields.list("members")?)?.into_iter().map(str::to_owned).collect(),
-        current: optional_topology_epoch(fields.value("topology_epoch")?)?,
+        topology_epoch: optional_topology_epoch(fields.value("topology_epoch")?)?,
         value: if is_streams { group_value(fields, "group_epoch")? } else { default_group_value() },
         has_offsets: fields.integer::<u32>("committed_offsets")?
             + fields.integer::<u32>("pending_transactional_offsets")?
@@ -457,7 +461,7 @@ fn group_value(fields: &Fields<'_>, epoch: &str) -> Result<StreamsGroupMetadataV
         let config = Fields::of(config)?;
         let string = |key| config.string(key).map(str::to_owned);
         let read = AssignmentConfig { key: string("key")?, value: string("value")? };
-        config.all_read()?;
+        config.check_all_read()?;
         Ok(read)
     };
     let configs = fields.list("last_assignment_configs")?.iter().map(config);
@@ -506,7 +510,7 @@ fn latest_state(group_id: &str, group: Option<&Group>) -> Value {
     if let Some(streams) = group.streams() {
         let (stored, failed) = streams.belief.to_record();
         state["group_epoch"] = group.value.epoch.into();
-        state["topology_epoch"] = group.current.map_or(-1, TopologyEpoch::get).into();
+        state["topology_epoch"] = group.topology_epoch.map_or(-1, TopologyEpoch::get).into();
         state["stored_description_topology_epoch"] = stored.into();
         state["failed_description_topology_epoch"] = failed.into();
     }

@@ -1,7 +1,9 @@
 //! Replays a scenario step by step on `Coordinators`, which routes requests to the coordinator of
 //! each partition, with a log and a clock.
 
-use super::deviations::{STALE_EPOCH, SUCCESSOR, UNWRITTEN_ID, is_unwritten};
+use super::deviations::{
+    FAILED_FIRST_WRITE, PRODUCER_ID_ROTATION, STALE_EPOCH, has_failed_first_write,
+};
 use super::markers::{Leader, PendingMarker, merge_markers};
 use super::requests::response_value;
 use crate::fields::{Fields, integer};
@@ -20,15 +22,15 @@ use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The producer id that is available in steps that allocate none.
-const SPARE_PRODUCER_ID: i64 = 77_777;
+const DEFAULT_PRODUCER_ID: i64 = 77_777;
 
 /// The origin of a write or a marker: the `__transaction_state` partition, the coordinator epoch,
-/// and in `name` the id that the coordinator gave the write or marker.
+/// and the id that the coordinator gave the write or marker.
 #[derive(Clone, Copy)]
-pub(super) struct Owner<T> {
+pub(super) struct Origin<T> {
     pub(super) partition: u32,
     pub(super) epoch: i32,
-    pub(super) name: T,
+    pub(super) local_id: T,
 }
 
 pub(super) struct Replay {
@@ -38,21 +40,21 @@ pub(super) struct Replay {
     pub(super) version: TransactionVersion,
     pub(super) now: i64,
     pub(super) leaders: BTreeMap<TopicPartition, Leader>,
-    /// The number of writes so far. Writes and `WriteTxnMarkers` requests (`sent`) get sequential
-    /// ids within a scenario.
-    pub(super) written: u64,
-    pub(super) writes: BTreeMap<u64, Owner<WriteId>>,
-    pub(super) sent: u64,
-    pub(super) sends: BTreeMap<u64, Vec<PendingMarker>>,
+    /// The number of writes so far. Writes and `WriteTxnMarkers` requests get sequential ids within
+    /// a scenario.
+    pub(super) write_count: u64,
+    pub(super) writes: BTreeMap<u64, Origin<WriteId>>,
+    pub(super) marker_request_count: u64,
+    pub(super) marker_requests: BTreeMap<u64, Vec<PendingMarker>>,
     /// Markers that wait for the end of the step, or for a leader.
-    pub(super) waiting: Vec<PendingMarker>,
+    pub(super) queued_markers: Vec<PendingMarker>,
     /// Whether appends complete synchronously.
-    pub(super) writes_at_once: bool,
+    pub(super) appends_synchronously: bool,
     /// The producer id, or the allocation error, that the coordinator can take in the current step.
     pub(super) next_producer_id: Option<Result<i64, ErrorCode>>,
     /// The outputs of the current step.
     pub(super) responses: Vec<Value>,
-    pub(super) appended: Vec<(Owner<WriteId>, Value)>,
+    pub(super) appended: Vec<(Origin<WriteId>, Value)>,
     /// Kafka's transaction metadata by transactional id, accumulated from the steps' patches.
     pub(super) entries: BTreeMap<String, Value>,
     /// Transactional ids that Kafka kept after a failed first write, and that the crate has created
@@ -70,7 +72,7 @@ impl Replay {
             .with_timeout_max_ms(configs.integer("max_transaction_timeout_ms")?)
             .with_two_phase_commit(configs.boolean("two_phase_commit")?)
             .with_hash_seed(7);
-        configs.all_read()?;
+        configs.check_all_read()?;
         let steps = scenario.list("steps")?;
         let mut replay = Self {
             config,
@@ -79,33 +81,35 @@ impl Replay {
             version,
             now: 0,
             leaders: BTreeMap::new(),
-            written: 0,
+            write_count: 0,
             writes: BTreeMap::new(),
-            sent: 0,
-            sends: BTreeMap::new(),
-            waiting: Vec::new(),
-            writes_at_once: steps.iter().any(|step| step["writes_at_once"] == true),
+            marker_request_count: 0,
+            marker_requests: BTreeMap::new(),
+            queued_markers: Vec::new(),
+            appends_synchronously: steps.iter().any(|step| step["writes_at_once"] == true),
             next_producer_id: None,
             responses: Vec::new(),
             appended: Vec::new(),
             entries: BTreeMap::new(),
             recreated: BTreeSet::new(),
         };
-        let is_known = scenario.find("known_windows").is_some();
+        // `known_windows` names the Kafka defects that the scenario triggers.
+        let has_known_defects = scenario.find("known_windows").is_some();
         scenario.find("better");
         let differs_from = scenario.find("differs_from_step").map(integer).transpose()?;
         let differs_from = differs_from.unwrap_or(usize::MAX);
-        let mut outcome = Outcome::AsKafka;
+        let mut outcome = Outcome::MatchesKafka;
         for (number, step) in steps.iter().enumerate() {
             let step = Fields::of(step)?;
-            let differs = is_known && number >= differs_from;
+            let differs = has_known_defects && number >= differs_from;
+            // `better` has the expected outputs once Kafka's defect is fixed.
             if differs && step.find("better").is_none() {
                 break;
             }
             if step.find("better").is_some() {
                 outcome = Outcome::Deviated;
             }
-            let result = replay.step(&step, differs).and_then(|()| step.all_read());
+            let result = replay.step(&step, differs).and_then(|()| step.check_all_read());
             let result = result.or_else(pins::step_error);
             let op = step.string("op")?;
             result.map_err(|error| format!("step {number} ({op}): {error}"))?;
@@ -115,38 +119,42 @@ impl Replay {
 
     fn step(&mut self, step: &Fields<'_>, differs: bool) -> Result<(), String> {
         self.now = step.integer("now_ms")?;
-        let given = step.find("producer_ids").and_then(Value::as_array);
-        let given = given.and_then(|ids| ids.first());
-        let (deviation, kept) = (self.deviation_in(step)?, self.kept_producer_id(step)?);
-        let spare = kept.unwrap_or(SPARE_PRODUCER_ID);
-        self.next_producer_id = Some(match given {
-            None => Ok(spare),
+        let allocated = step.find("producer_ids").and_then(Value::as_array);
+        let allocated = allocated.and_then(|ids| ids.first());
+        let (deviation, kept_id) = (self.possible_deviation(step)?, self.kept_producer_id(step)?);
+        let default_id = kept_id.unwrap_or(DEFAULT_PRODUCER_ID);
+        self.next_producer_id = Some(match allocated {
+            None => Ok(default_id),
             Some(id) => match id.as_str().and_then(ErrorCode::from_name) {
                 Some(error) => Err(error),
                 None => Ok(integer(id)?),
             },
         });
-        self.operate(step)?;
-        let sends = self.send();
-        let is_taken = given.is_some() || (kept.is_some() && step.find("writes").is_some());
-        let unused = (!is_taken).then_some(spare);
-        let left = self.next_producer_id.map(|id| id.unwrap_or(-1));
+        self.run_operation(step)?;
+        let marker_requests = self.send();
+        let is_taken = allocated.is_some() || (kept_id.is_some() && step.find("writes").is_some());
+        let unused = (!is_taken).then_some(default_id);
+        let remaining_id = self.next_producer_id.map(|id| id.unwrap_or(-1));
 
         let writes = self.assign_write_ids();
         let responses = std::mem::take(&mut self.responses);
-        for name in ["window", "upstream_throws", "writes_at_once", "only_better"] {
-            step.find(name);
+        for field in ["window", "upstream_throws", "writes_at_once", "only_better"] {
+            step.find(field);
         }
         let nothing = Value::Array(Vec::new());
         let or_nothing = |value: Option<&Value>| value.unwrap_or(&nothing).clone();
-        let better = step.find("better");
-        let upstream = (step.find("answers"), step.find("writes"), step.find("markers"));
-        let (expected_responses, expected_writes, expected_markers) = match better {
-            Some(better) if differs => {
-                (better.get("answers"), better.get("writes"), better.get("markers"))
+        let expect_fixed = step.find("better");
+        let kafka_outputs = (step.find("answers"), step.find("writes"), step.find("markers"));
+        let (expected_responses, expected_writes, expected_markers) = match expect_fixed {
+            Some(expect_fixed) if differs => (
+                expect_fixed.get("answers"),
+                expect_fixed.get("writes"),
+                expect_fixed.get("markers"),
+            ),
+            Some(expect_fixed) => (expect_fixed.get("answers"), kafka_outputs.1, kafka_outputs.2),
+            None => {
+                (step.find("routed_answers").or(kafka_outputs.0), kafka_outputs.1, kafka_outputs.2)
             }
-            Some(better) => (better.get("answers"), upstream.1, upstream.2),
-            None => (step.find("routed_answers").or(upstream.0), upstream.1, upstream.2),
         };
         let (expected_entries, entries) = self.entries(step, differs);
         let outputs = [
@@ -155,32 +163,34 @@ impl Replay {
             (
                 "markers",
                 merge_markers(or_nothing(expected_markers)),
-                merge_markers(Value::Array(sends)),
+                merge_markers(Value::Array(marker_requests)),
             ),
-            ("producer id left", json!(unused), json!(left)),
+            ("producer id left", json!(unused), json!(remaining_id)),
             ("entries", expected_entries, entries),
         ];
         let [(_, expected, actual), others @ ..] = &outputs;
-        if deviation == Some(UNWRITTEN_ID)
+        if deviation == Some(FAILED_FIRST_WRITE)
             && expected != actual
             && others.iter().all(|(_, expected, actual)| expected == actual)
         {
             // Only the response differs, so the later steps can still be compared.
-            pins::deviate(UNWRITTEN_ID);
-            pins::output("answers", actual);
+            pins::report_deviation(FAILED_FIRST_WRITE);
+            pins::record_output("answers", actual);
             return Ok(());
         }
         if let Some(deviation) = deviation
             && !pins::has_diverged()
             && (outputs.iter().any(|(_, expected, actual)| expected != actual)
-                || (deviation == SUCCESSOR && step.find("writes").is_some()))
+                || (deviation == PRODUCER_ID_ROTATION && step.find("writes").is_some()))
         {
-            pins::diverge(deviation);
+            pins::report_divergence(deviation);
         }
-        outputs.iter().try_for_each(|(what, expected, actual)| pins::same(what, expected, actual))
+        outputs
+            .iter()
+            .try_for_each(|(what, expected, actual)| pins::check_eq(what, expected, actual))
     }
 
-    fn operate(&mut self, step: &Fields<'_>) -> Result<(), String> {
+    fn run_operation(&mut self, step: &Fields<'_>) -> Result<(), String> {
         match step.string("op")? {
             "init_producer_id" => self.init_producer_id(step),
             "add_partitions" | "verify_partitions" => self.add_partitions(step),
@@ -188,30 +198,32 @@ impl Replay {
             "written" => {
                 let error = error_code(step.string("error")?)?;
                 let result = if error.is_none() { Ok(()) } else { Err(error) };
-                if let Some(owner) = self.writes.remove(&step.integer("write")?) {
-                    self.with(owner.partition, owner.epoch, |coordinator, env| {
-                        coordinator.appended(owner.name, result, env);
+                if let Some(origin) = self.writes.remove(&step.integer("write")?) {
+                    self.with_coordinator(origin.partition, origin.epoch, |coordinator, env| {
+                        coordinator.appended(origin.local_id, result, env);
                     });
                 }
                 Ok(())
             }
             "markers_answered" => self.on_markers_response(step),
             "markers_disconnected" => {
-                for sent in self.sends.remove(&step.integer("send")?).unwrap_or_default() {
-                    self.complete_marker(&sent, |_| Ok(MarkOutcome::Lost))?;
+                for pending_marker in
+                    self.marker_requests.remove(&step.integer("send")?).unwrap_or_default()
+                {
+                    self.complete_marker(&pending_marker, |_| Ok(MarkOutcome::Lost))?;
                 }
                 Ok(())
             }
             "elected" => {
                 let (partition, epoch) = log_partition(step)?;
-                let machine = TransactionCoordinator::new(self.config.clone(), epoch);
-                let mut former = self.coordinators.elected(partition, epoch, machine.clone());
+                let coordinator = TransactionCoordinator::new(self.config.clone(), epoch);
+                let mut previous = self.coordinators.elected(partition, epoch, coordinator.clone());
                 if self.coordinators.at(partition, epoch).is_none() {
-                    pins::deviate(STALE_EPOCH);
-                    former = self.coordinators.resigned(partition, None);
-                    self.coordinators.elected(partition, epoch, machine);
+                    pins::report_deviation(STALE_EPOCH);
+                    previous = self.coordinators.resigned(partition, None);
+                    self.coordinators.elected(partition, epoch, coordinator);
                 }
-                self.close(partition, former);
+                self.close(partition, previous);
                 Ok(())
             }
             "loaded" => self.loaded(step),
@@ -219,12 +231,12 @@ impl Replay {
                 let partition = step.integer("partition")?;
                 let epoch = step.value("coordinator_epoch")?;
                 let epoch = if epoch.is_null() { None } else { Some(integer(epoch)?) };
-                let mut former = self.coordinators.resigned(partition, epoch);
+                let mut previous = self.coordinators.resigned(partition, epoch);
                 if self.coordinators.ready().any(|(ready, ..)| ready == partition) {
-                    pins::deviate(STALE_EPOCH);
-                    former = self.coordinators.resigned(partition, None);
+                    pins::report_deviation(STALE_EPOCH);
+                    previous = self.coordinators.resigned(partition, None);
                 }
-                self.close(partition, former);
+                self.close(partition, previous);
                 Ok(())
             }
             "leaders" => self.set_leaders(step),
@@ -253,7 +265,7 @@ impl Replay {
     }
 
     /// Calls a coordinator, unless it has resigned, and executes its effects.
-    pub(super) fn with(
+    pub(super) fn with_coordinator(
         &mut self,
         partition: u32,
         epoch: i32,
@@ -272,9 +284,9 @@ impl Replay {
                 TransactionEffect::Answer { request, answer: response } => {
                     self.responses.push(response_value(request, &response));
                 }
-                TransactionEffect::Append { write: name, timestamp } => {
+                TransactionEffect::Append { write: local_id, timestamp } => {
                     let mut records = Vec::new();
-                    coordinator.records(name, |key, value| {
+                    coordinator.records(local_id, |key, value| {
                         records.push(json!([hex(key), value.map(hex)]));
                     });
                     records.sort_by_key(|record| record[0].as_str().map(str::to_owned));
@@ -283,14 +295,18 @@ impl Replay {
                         "timestamp_ms": timestamp.as_millis(),
                         "records": records,
                     });
-                    if self.writes_at_once {
-                        coordinator.appended(name, Ok(()), &mut env);
+                    if self.appends_synchronously {
+                        coordinator.appended(local_id, Ok(()), &mut env);
                     }
-                    self.appended.push((Owner { partition, epoch, name }, write));
+                    self.appended.push((Origin { partition, epoch, local_id }, write));
                 }
                 TransactionEffect::Mark { mark, marker, partition: marked } => {
-                    let owner = Owner { partition, epoch, name: mark };
-                    self.waiting.push(PendingMarker { owner, marker, partitions: vec![marked] });
+                    let origin = Origin { partition, epoch, local_id: mark };
+                    self.queued_markers.push(PendingMarker {
+                        origin,
+                        marker,
+                        partitions: vec![marked],
+                    });
                 }
             }
         }
@@ -300,7 +316,7 @@ impl Replay {
         let ready: Vec<_> =
             self.coordinators.ready().map(|(partition, epoch, _)| (partition, epoch)).collect();
         for (partition, epoch) in ready {
-            self.with(partition, epoch, &call);
+            self.with_coordinator(partition, epoch, &call);
         }
     }
 
@@ -312,15 +328,15 @@ impl Replay {
         found.map(|(partition, epoch, _)| (partition, epoch)).ok_or(ErrorCode::NotCoordinator)
     }
 
-    fn close(&mut self, partition: u32, former: Option<TransactionCoordinator>) {
-        let Some(mut former) = former else { return };
-        former.close();
-        while let Some(effect) = former.poll_effect() {
+    fn close(&mut self, partition: u32, previous: Option<TransactionCoordinator>) {
+        let Some(mut previous) = previous else { return };
+        previous.close();
+        while let Some(effect) = previous.poll_effect() {
             if let TransactionEffect::Answer { request, answer: response } = effect {
                 self.responses.push(response_value(request, &response));
             }
         }
-        self.waiting.retain(|sent| sent.owner.partition != partition);
+        self.queued_markers.retain(|pending_marker| pending_marker.origin.partition != partition);
     }
 
     fn loaded(&mut self, step: &Fields<'_>) -> Result<(), String> {
@@ -333,21 +349,21 @@ impl Replay {
             let key = bytes_of(record[0].as_str().unwrap_or_default())?;
             let value = record[1].as_str().map(bytes_of).transpose()?;
             // Malformed records are skipped.
-            self.with(partition, epoch, |coordinator, _| {
+            self.with_coordinator(partition, epoch, |coordinator, _| {
                 coordinator.replay(&key, value.as_deref()).ok();
             });
         }
-        self.with(partition, epoch, TransactionCoordinator::loaded);
+        self.with_coordinator(partition, epoch, TransactionCoordinator::loaded);
         Ok(())
     }
 
     fn assign_write_ids(&mut self) -> Vec<Value> {
         let mut appended = std::mem::take(&mut self.appended);
         appended.sort_by_key(|(_, write)| write["records"][0][0].as_str().map(str::to_owned));
-        let numbered = appended.into_iter().map(|(owner, mut write)| {
-            self.written += 1;
-            let number = self.written;
-            self.writes.insert(number, owner);
+        let numbered = appended.into_iter().map(|(origin, mut write)| {
+            self.write_count += 1;
+            let number = self.write_count;
+            self.writes.insert(number, origin);
             write["write"] = json!(number);
             write
         });
@@ -382,9 +398,9 @@ impl Replay {
         let mut expected: BTreeMap<String, Value> = expected
             .map(|(id, entry)| (id.clone(), transaction_records::with_defaults(entry)))
             .collect();
-        if expected.values().any(is_unwritten) {
-            pins::deviate(UNWRITTEN_ID);
-            expected.retain(|_, entry| !is_unwritten(entry));
+        if expected.values().any(has_failed_first_write) {
+            pins::report_deviation(FAILED_FIRST_WRITE);
+            expected.retain(|_, entry| !has_failed_first_write(entry));
         }
         // Until the record of a recreated id is written, Kafka shows the values of the first
         // attempt.

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 /// Kafka keeps a new transactional id whose first write fails. The comparison continues without
 /// that id.
-pub(super) const UNWRITTEN_ID: &str = "a refused first write leaves no id";
+pub(super) const FAILED_FIRST_WRITE: &str = "a refused first write leaves no id";
 
 /// The vectors reload a partition through an election or resignation with a stale coordinator
 /// epoch.
@@ -16,25 +16,26 @@ pub(super) const STALE_EPOCH: &str = "a stale election or resignation is ignored
 /// An `InitProducerId` without an expected producer id rotates an exhausted producer id. The record
 /// format of transaction version 0 has no previous producer id, so at that version only the
 /// in-memory entry differs, once the record is written.
-pub(super) const SUCCESSOR: &str = "a successor does not record the previous producer id";
+pub(super) const PRODUCER_ID_ROTATION: &str =
+    "a successor does not record the previous producer id";
 
-const FINAL_EPOCH: i16 = i16::MAX - 1;
+const EXHAUSTED_EPOCH: i16 = i16::MAX - 1;
 
 /// Whether Kafka's transaction metadata `entry` belongs to a transactional id whose first write
 /// failed.
-pub(super) fn is_unwritten(entry: &Value) -> bool {
+pub(super) fn has_failed_first_write(entry: &Value) -> bool {
     entry["producer_epoch"] == -1 && entry["pending"].is_null()
 }
 
 impl Replay {
     /// Returns the name of the deviation that allows this step to differ, based on the state before
     /// the step.
-    pub(super) fn deviation_in(
+    pub(super) fn possible_deviation(
         &mut self,
         step: &Fields<'_>,
     ) -> Result<Option<&'static str>, String> {
         let id = step.find("transactional_id").and_then(Value::as_str).unwrap_or_default();
-        let sees_unwritten_id = match step.string("op")? {
+        let sees_failed_first_write = match step.string("op")? {
             "init_producer_id" => {
                 let expected = match (step.find("producer_id"), step.find("producer_epoch")) {
                     (Some(id), Some(epoch)) => {
@@ -47,10 +48,12 @@ impl Replay {
                     entry.and_then(|entry| init_producer_id_deviation(&entry.values, expected))
                 );
             }
-            "list" | "expire_transactional_ids" => self.entries.values().any(is_unwritten),
-            _ => self.entries.get(id).is_some_and(is_unwritten),
+            "list" | "expire_transactional_ids" => {
+                self.entries.values().any(has_failed_first_write)
+            }
+            _ => self.entries.get(id).is_some_and(has_failed_first_write),
         };
-        Ok(sees_unwritten_id.then_some(UNWRITTEN_ID))
+        Ok(sees_failed_first_write.then_some(FAILED_FIRST_WRITE))
     }
 
     /// Returns the producer id that Kafka has kept for the transactional id of this
@@ -58,7 +61,9 @@ impl Replay {
     pub(super) fn kept_producer_id(&mut self, step: &Fields<'_>) -> Result<Option<i64>, String> {
         let id = step.find("transactional_id").and_then(Value::as_str).unwrap_or_default();
         match self.entries.get(id) {
-            Some(entry) if is_unwritten(entry) && step.string("op")? == "init_producer_id" => {
+            Some(entry)
+                if has_failed_first_write(entry) && step.string("op")? == "init_producer_id" =>
+            {
                 self.recreated.insert(id.to_owned());
                 integer(&entry["producer_id"]).map(Some)
             }
@@ -72,8 +77,8 @@ fn init_producer_id_deviation(
     expected: Option<ProducerKey>,
 ) -> Option<&'static str> {
     let Some(expected) = expected else {
-        let is_rotated = values.producer_epoch >= FINAL_EPOCH && values.state.may_expire();
-        return is_rotated.then_some(SUCCESSOR);
+        let is_rotated = values.producer_epoch >= EXHAUSTED_EPOCH && values.state.may_expire();
+        return is_rotated.then_some(PRODUCER_ID_ROTATION);
     };
     if values.state == TransactionState::Ongoing {
         return (expected != values.producer()).then_some("a fenced producer aborts nothing");
@@ -84,7 +89,7 @@ fn init_producer_id_deviation(
         && values.client_version.raises_epoch()
         && expected.epoch.checked_add(1) == Some(values.producer_epoch);
     let is_rotated = values.previous_producer_id != values.producer_id
-        && (expected.epoch, values.producer_epoch) == (FINAL_EPOCH, 0);
+        && (expected.epoch, values.producer_epoch) == (EXHAUSTED_EPOCH, 0);
     let is_retry = values.last_producer_epoch == -1 && (is_bumped || is_rotated);
     is_retry.then_some("a retry is recognized after a load")
 }

@@ -23,7 +23,7 @@ impl Replay {
                 "producer_epoch": entry.values.producer_epoch,
                 "timeout_ms": entry.values.timeout_ms,
                 "start_ms": entry.values.started.as_millis(),
-                "partitions": names(&entry.partitions),
+                "partitions": partition_names(&entry.partitions),
             }),
             Err(error) => json!({
                 "error": error.name(), "state": "", "producer_id": 0, "producer_epoch": 0,
@@ -79,6 +79,6 @@ impl Replay {
     }
 }
 
-pub(super) fn names(partitions: &[TopicPartition]) -> Vec<String> {
+pub(super) fn partition_names(partitions: &[TopicPartition]) -> Vec<String> {
     partitions.iter().map(ToString::to_string).collect()
 }

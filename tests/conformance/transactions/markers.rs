@@ -1,7 +1,7 @@
 //! Sends transaction markers to partition leaders.
 
-use super::coordinator::{Owner, Replay};
-use super::listing::names;
+use super::coordinator::{Origin, Replay};
+use super::listing::partition_names;
 use super::topic_partition;
 use crate::fields::{Fields, integer};
 use crate::value::error_code;
@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 /// A marker that is queued or in flight.
 #[derive(Clone)]
 pub(super) struct PendingMarker {
-    pub(super) owner: Owner<MarkId>,
+    pub(super) origin: Origin<MarkId>,
     pub(super) marker: TransactionMarker,
     pub(super) partitions: Vec<TopicPartition>,
 }
@@ -44,23 +44,29 @@ impl Replay {
 
     pub(super) fn complete_marker(
         &mut self,
-        sent: &PendingMarker,
+        pending_marker: &PendingMarker,
         outcome: impl Fn(&TopicPartition) -> Result<MarkOutcome, String>,
     ) -> Result<(), String> {
-        let outcomes =
-            sent.partitions.iter().map(|it| Ok((it.topic.as_str(), it.partition, outcome(it)?)));
+        let outcomes = pending_marker
+            .partitions
+            .iter()
+            .map(|it| Ok((it.topic.as_str(), it.partition, outcome(it)?)));
         let outcomes: Vec<_> = outcomes.collect::<Result<_, String>>()?;
-        let Owner { partition, epoch, name } = sent.owner;
-        self.with(partition, epoch, |coordinator, env| coordinator.marked(name, outcomes, env));
+        let Origin { partition, epoch, local_id } = pending_marker.origin;
+        self.with_coordinator(partition, epoch, |coordinator, env| {
+            coordinator.marked(local_id, outcomes, env);
+        });
         Ok(())
     }
 
     pub(super) fn on_markers_response(&mut self, step: &Fields<'_>) -> Result<(), String> {
         let errors = step.value("errors")?;
-        for sent in self.sends.remove(&step.integer("send")?).unwrap_or_default() {
-            let of_producer = &errors[sent.marker.producer.id.to_string()];
-            self.complete_marker(&sent, |partition| {
-                let error = of_producer[partition.to_string()].as_str();
+        for pending_marker in
+            self.marker_requests.remove(&step.integer("send")?).unwrap_or_default()
+        {
+            let producer_errors = &errors[pending_marker.marker.producer.id.to_string()];
+            self.complete_marker(&pending_marker, |partition| {
+                let error = producer_errors[partition.to_string()].as_str();
                 let error = error.ok_or_else(|| format!("no response for {partition}"))?;
                 Ok(MarkOutcome::Answered(error_code(error)?))
             })?;
@@ -73,25 +79,28 @@ impl Replay {
     pub(super) fn send(&mut self) -> Vec<Value> {
         let mut brokers: BTreeMap<i64, Vec<PendingMarker>> = BTreeMap::new();
         let mut still_waiting = Vec::new();
-        while let Some(sent) = self.waiting.pop() {
+        while let Some(pending_marker) = self.queued_markers.pop() {
             let mut deleted = Vec::new();
-            for partition in &sent.partitions {
-                let one = PendingMarker { partitions: vec![partition.clone()], ..sent.clone() };
+            for partition in &pending_marker.partitions {
+                let one =
+                    PendingMarker { partitions: vec![partition.clone()], ..pending_marker.clone() };
                 match self.leaders.get(partition) {
                     None => deleted.push(partition.clone()),
                     Some(Leader::Unknown) => still_waiting.push(one),
                     Some(&Leader::Broker(broker)) => brokers.entry(broker).or_default().push(one),
                 }
             }
-            let deleted = PendingMarker { partitions: deleted, ..sent };
+            let deleted = PendingMarker { partitions: deleted, ..pending_marker };
             self.complete_marker(&deleted, |_| Ok(MarkOutcome::Deleted))
                 .expect("there is an outcome");
         }
-        self.waiting = still_waiting;
+        self.queued_markers = still_waiting;
 
-        let mut sends = Vec::new();
+        let mut marker_requests = Vec::new();
         for (broker, mut markers) in brokers {
-            let key = |sent: &PendingMarker| (sent.owner.partition, sent.owner.name);
+            let key = |pending_marker: &PendingMarker| {
+                (pending_marker.origin.partition, pending_marker.origin.local_id)
+            };
             markers.sort_by_key(key);
             markers.dedup_by(|next, first| {
                 let is_same = key(next) == key(first);
@@ -101,43 +110,43 @@ impl Replay {
                 is_same
             });
             let values: Vec<Value> = markers.iter().map(marker_value).collect();
-            self.sent += 1;
-            let number = self.sent;
-            self.sends.insert(number, markers);
-            sends.push(json!({"send": number, "broker": broker, "markers": values}));
+            self.marker_request_count += 1;
+            let number = self.marker_request_count;
+            self.marker_requests.insert(number, markers);
+            marker_requests.push(json!({"send": number, "broker": broker, "markers": values}));
         }
-        sends
+        marker_requests
     }
 }
 
 /// Merges the markers of each request that differ only in their partitions.
-pub(super) fn merge_markers(mut sends: Value) -> Value {
-    for send in sends.as_array_mut().into_iter().flatten() {
-        let mut joined: BTreeMap<String, (Value, Vec<String>)> = BTreeMap::new();
+pub(super) fn merge_markers(mut marker_requests: Value) -> Value {
+    for send in marker_requests.as_array_mut().into_iter().flatten() {
+        let mut merged: BTreeMap<String, (Value, Vec<String>)> = BTreeMap::new();
         for marker in send["markers"].as_array().into_iter().flatten() {
             let mut one = marker.clone();
             let partitions = std::mem::take(&mut one["partitions"]);
             let partitions = partitions.as_array().into_iter().flatten();
             let partitions = partitions.filter_map(Value::as_str).map(str::to_owned);
-            joined.entry(one.to_string()).or_insert((one, Vec::new())).1.extend(partitions);
+            merged.entry(one.to_string()).or_insert((one, Vec::new())).1.extend(partitions);
         }
-        let markers = joined.into_values().map(|(mut marker, mut partitions)| {
+        let markers = merged.into_values().map(|(mut marker, mut partitions)| {
             partitions.sort();
             marker["partitions"] = partitions.into();
             marker
         });
         send["markers"] = markers.collect();
     }
-    sends
+    marker_requests
 }
 
-fn marker_value(sent: &PendingMarker) -> Value {
+fn marker_value(pending_marker: &PendingMarker) -> Value {
     json!({
-        "producer_id": sent.marker.producer.id,
-        "producer_epoch": sent.marker.producer.epoch,
-        "commit": sent.marker.commit,
-        "coordinator_epoch": sent.marker.coordinator_epoch,
-        "transaction_version": sent.marker.transaction_version.level(),
-        "partitions": names(&sent.partitions),
+        "producer_id": pending_marker.marker.producer.id,
+        "producer_epoch": pending_marker.marker.producer.epoch,
+        "commit": pending_marker.marker.commit,
+        "coordinator_epoch": pending_marker.marker.coordinator_epoch,
+        "transaction_version": pending_marker.marker.transaction_version.level(),
+        "partitions": partition_names(&pending_marker.partitions),
     })
 }

@@ -12,8 +12,8 @@ mod listing;
 mod markers;
 mod requests;
 
-use crate::fields::{Fields, integer, same};
-use crate::runner::{Outcome, Subject};
+use crate::fields::{Fields, check_eq, integer};
+use crate::runner::{Outcome, VectorSuite};
 use crate::transaction_records;
 use crate::value::error_code;
 use coordinator::Replay;
@@ -23,7 +23,8 @@ use serde_json::Value;
 
 /// Vectors of the coordinator, its records, the mapping from transactional ids to partitions, and
 /// producer id blocks.
-pub(crate) const SUBJECT: Subject = Subject { folder: "transactions", documentation: &[], replay };
+pub(crate) const SUITE: VectorSuite =
+    VectorSuite { folder: "transactions", excluded_files: &[], replay };
 
 fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
     match scenario.string("kind")? {
@@ -33,9 +34,9 @@ fn replay(scenario: &Fields<'_>) -> Result<Outcome, String> {
             scenario.value("hash")?;
             for (partitions, expected) in scenario.object("partitions")?.entries() {
                 let partitions = partitions.parse().map_err(|error| format!("{error}"))?;
-                same("partition", &integer(expected)?, &partition_of(id, partitions))?;
+                check_eq("partition", &integer(expected)?, &partition_of(id, partitions))?;
             }
-            Ok(Outcome::AsKafka)
+            Ok(Outcome::MatchesKafka)
         }
         "producer_ids" => producer_ids(scenario),
         "record" | "read_only" => transaction_records::replay(scenario),
@@ -55,7 +56,7 @@ fn producer_ids(scenario: &Fields<'_>) -> Result<Outcome, String> {
                         Some(id) => Ok(integer(id)?),
                         None => Err(error_code(step.string("error")?)?),
                     };
-                    same("id", &expected, &ids.take(now))?;
+                    check_eq("id", &expected, &ids.take(now))?;
                 }
                 "block" => {
                     let error = error_code(step.string("error")?)?;
@@ -72,12 +73,12 @@ fn producer_ids(scenario: &Fields<'_>) -> Result<Outcome, String> {
                 op => return Err(format!("unknown operation {op}")),
             }
             let requests = u32::from(ids.poll_request());
-            same("requests", &step.integer("requests")?, &requests)?;
-            step.all_read()
+            check_eq("requests", &step.integer("requests")?, &requests)?;
+            step.check_all_read()
         };
         run().map_err(|error| format!("step {}: {error}", number + 1))?;
     }
-    Ok(Outcome::AsKafka)
+    Ok(Outcome::MatchesKafka)
 }
 
 /// Parses a partition in the format of the vectors: `topic-index`.

@@ -38,9 +38,11 @@ impl Replay {
                 .and_then(|()| self.find(id)),
         };
         match found {
-            Ok((partition, epoch)) => self.with(partition, epoch, |coordinator, env| {
-                coordinator.init_producer_id(request, &init, env);
-            }),
+            Ok((partition, epoch)) => {
+                self.with_coordinator(partition, epoch, |coordinator, env| {
+                    coordinator.init_producer_id(request, &init, env);
+                });
+            }
             Err(error) => self.responses.push(producer_value(request, Err(error))),
         }
         Ok(())
@@ -49,10 +51,10 @@ impl Replay {
     pub(super) fn add_partitions(&mut self, step: &Fields<'_>) -> Result<(), String> {
         let request = RequestId(step.integer("request")?);
         let id = step.value("transactional_id")?.as_str().unwrap_or_default();
-        let named: Vec<TopicPartition> =
+        let requested_partitions: Vec<TopicPartition> =
             step.list("partitions")?.iter().map(topic_partition).collect::<Result<_, _>>()?;
-        let numbers: Vec<[i32; 1]> = named.iter().map(|it| [it.partition]).collect();
-        let topics = named.iter().zip(&numbers);
+        let indexes: Vec<[i32; 1]> = requested_partitions.iter().map(|it| [it.partition]).collect();
+        let topics = requested_partitions.iter().zip(&indexes);
         let topics: Vec<_> = topics
             .map(|(it, partitions)| TopicPartitions { topic: &it.topic, partitions })
             .collect();
@@ -75,17 +77,19 @@ impl Replay {
                 let verified = coordinator.verify(&add).map_err(|error| error.code())?;
                 Ok(verified.map(|(_, _, result)| code_of(result)).collect::<Vec<_>>())
             });
-            let codes = found.unwrap_or_else(|error| vec![error; named.len()]);
-            let errors = named.iter().zip(codes);
+            let codes = found.unwrap_or_else(|error| vec![error; requested_partitions.len()]);
+            let errors = requested_partitions.iter().zip(codes);
             let errors = errors.map(|(it, code)| (it.to_string(), Value::from(code.name())));
             let errors: Map<String, Value> = errors.collect();
             self.responses.push(json!({"request": request.0, "errors": errors}));
             return Ok(());
         }
         match found {
-            Ok((partition, epoch)) => self.with(partition, epoch, |coordinator, env| {
-                coordinator.add_partitions(request, &add, env);
-            }),
+            Ok((partition, epoch)) => {
+                self.with_coordinator(partition, epoch, |coordinator, env| {
+                    coordinator.add_partitions(request, &add, env);
+                });
+            }
             Err(error) => {
                 self.responses.push(json!({"request": request.0, "error": error.name()}));
             }
@@ -107,9 +111,11 @@ impl Replay {
         };
         let found = if id.is_empty() { Err(TransactionError::NoId.code()) } else { self.find(id) };
         match found {
-            Ok((partition, epoch)) => self.with(partition, epoch, |coordinator, env| {
-                coordinator.end_transaction(request, &end, env);
-            }),
+            Ok((partition, epoch)) => {
+                self.with_coordinator(partition, epoch, |coordinator, env| {
+                    coordinator.end_transaction(request, &end, env);
+                });
+            }
             Err(error) => self.responses.push(producer_value(request, Err(error))),
         }
         Ok(())

@@ -41,7 +41,7 @@ def main():
 
     @contextmanager
     def scenario(name):
-        """A directory for the scenario. An exception is one failure of the scenario."""
+        """Yields a directory for the scenario. An exception counts as one failure of the scenario."""
         print(f"\n== {name}", flush=True)
         directory = java.WORK / name
         shutil.rmtree(directory, ignore_errors=True)

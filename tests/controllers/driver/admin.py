@@ -53,7 +53,7 @@ class Admin:
         self._do("remove", identity.id, identity.directory, *([cluster] if cluster else []))
 
     def register(self, identity):
-        """Registers a node with the leader, which a node without the cluster's metadata does not do itself."""
+        """Registers a node with the leader. A node without a metadata image does not register itself."""
         self._do("register", identity.id, identity.endpoint)
 
     def begin_write(self, text, records=1, size=0):

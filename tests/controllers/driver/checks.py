@@ -1,4 +1,4 @@
-"""Checks that several scenarios share, of the node under test in a quorum of Kafka's controllers."""
+"""Checks of the node under test in a quorum of Kafka's controllers, shared by several scenarios."""
 
 import metadata
 from cluster import wait
@@ -36,7 +36,7 @@ def same_log(report, cluster, tested, state):
 
 
 def learns_endpoint(report, cluster, moved):
-    """A voter reports its new endpoint to the leader, and stays the same voter."""
+    """Checks that a voter reports its new endpoint to the leader, and keeps its directory id."""
     at = [moved.identity.endpoint]
     status = wait(
         "the voter has reported its endpoint", lambda: (s := cluster.tool.status()).endpoints.get(moved.id) == at and s

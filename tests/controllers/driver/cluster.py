@@ -14,7 +14,7 @@ WAIT_SECONDS = 40
 
 
 def wait(what, condition, seconds=WAIT_SECONDS):
-    """Polls the condition until it returns a true value, and returns that."""
+    """Polls the condition until it returns a truthy value, and returns that value."""
     deadline = time.monotonic() + seconds
     while not (met := condition()):
         if time.monotonic() > deadline:
@@ -23,10 +23,10 @@ def wait(what, condition, seconds=WAIT_SECONDS):
     return met
 
 
-# The most that a Kafka follower gets in one FetchSnapshot (controller.quorum.fetch.snapshot.max.bytes).
+# The maximum bytes that a Kafka follower gets per FetchSnapshot (controller.quorum.fetch.snapshot.max.bytes).
 SNAPSHOT_BYTES = 1 << 20
 
-# The errors of Kafka's leader and of the example's, until each voter has reported its supported versions.
+# The error messages of a Kafka leader and an example leader, until each voter has reported its supported versions.
 UNKNOWN_SUPPORT = "not all of the voters support it|or has not reported it"
 
 FEATURES = "org.apache.kafka.tools.FeatureCommand"
@@ -110,7 +110,7 @@ class Cluster:
         return wait(what, described_quorum, seconds)
 
     def await_caught_up(self, id):
-        """Waits until a replica has fetched since this was called and has what was committed by then."""
+        """Waits until a replica has fetched since this call, and has reached the high watermark at the call."""
         now = time.time() * 1000
         target = wait("the leader responds", self.quorum).high_watermark
 

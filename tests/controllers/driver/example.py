@@ -21,7 +21,7 @@ SNAPSHOT_RECORDS = 500
 class ExampleController(Node):
     exit_code = 0
 
-    # It has no cluster metadata, in which controllers register their features.
+    # The example controller has no metadata image, in which controllers register their features.
     registers = False
 
     # Its fetch timeout is shorter than that of Kafka's followers, so it is ready to vote when they start an election.
@@ -55,7 +55,7 @@ class ExampleController(Node):
             raise Died(f"the load failed: {ended.stdout.strip()} {ended.stderr.strip()}")
 
     def enable_auto_join(self):
-        """From its next start on the node adds itself to the voters."""
+        """Makes the node add itself to the voter set from its next start on."""
         self._command.append("--auto-join")
 
     def await_started(self):

@@ -1,4 +1,4 @@
-"""A node's identity in a quorum: its id, its directory, its address."""
+"""A node's identity in a quorum: its node id, directory id and address."""
 
 import base64
 import uuid
@@ -36,7 +36,7 @@ class Identity:
 
 @dataclass(frozen=True)
 class Contact:
-    """How a node finds the others: as a property of Kafka's, and as a flag of the example."""
+    """How a node finds the other nodes: the Kafka config, the example controller's flag, and their value."""
 
     config: str
     flag: str
@@ -48,7 +48,7 @@ class Contact:
 
 
 def bootstrap(identities):
-    """Bootstrap servers; the voters are in the log."""
+    """Returns a contact by bootstrap servers; the voter set is in the log."""
     servers = ",".join(identity.address for identity in identities)
     return Contact("controller.quorum.bootstrap.servers", "--bootstrap-servers", servers)
 

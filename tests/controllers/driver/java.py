@@ -18,11 +18,11 @@ TOOL_SECONDS = 90
 
 
 class ToolFailed(Exception):
-    """A program of Kafka's ended with an error."""
+    """A Kafka program exited with an error."""
 
 
 def install():
-    """Installs Kafka 4.4.0 and compiles the one program of ours that uses it."""
+    """Installs Kafka 4.4.0, and compiles `Quorum.java` against it."""
     pom = HERE / "java" / "pom.xml"
     if not _is_installed(pom):
         run("mvn", "-B", "-q", "-f", str(pom), "dependency:build-classpath", f"-Dmdep.outputFile={CLASSPATH}")
@@ -43,7 +43,7 @@ def command(program, *arguments, level="info"):
 
 
 def tool(program, *arguments):
-    """What a tool of Kafka's prints."""
+    """Runs a Kafka tool, and returns its output."""
     words = command(program, *arguments, level="warn")
     try:
         ended = subprocess.run(words, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=TOOL_SECONDS)

@@ -1,4 +1,4 @@
-"""A controller of Apache Kafka: formatted with its storage tool, started as it is shipped."""
+"""An unmodified Apache Kafka controller, formatted with Kafka's storage tool."""
 
 import time
 
@@ -48,11 +48,11 @@ class KafkaController(Node):
         cluster.snapshot()
 
     def enable_auto_join(self):
-        """From its next start on the node adds itself to the voters."""
+        """Makes the node add itself to the voter set from its next start on."""
         self._write_properties({"controller.quorum.auto.join.enable": "true"})
 
     def delay_elections(self, is_delayed=True):
-        """From its next start on the node starts no election."""
+        """Sets the election timeout for the next start: if `is_delayed`, so long that the node starts no election."""
         self._write_properties({"controller.quorum.election.timeout.ms": 60_000 if is_delayed else 1_000})
 
     def await_started(self):

@@ -44,7 +44,7 @@ def is_elected(report, cluster, tested):
 
 
 def is_followed(report, cluster, tested, first, second):
-    """Kafka's controllers follow the tested node. The killed one may have a longer log, which it truncates."""
+    """Kafka's controllers follow the tested node. The killed controller may have a longer log, which it truncates."""
     cluster.restart(first.id)
     cluster.await_caught_up(second.id)
     status = cluster.tool.status()
@@ -59,7 +59,7 @@ def is_followed(report, cluster, tested, first, second):
 
 
 def serves_a_new_node(report, cluster, tested, new_node):
-    """A controller without a log gets the snapshot that the tested node got, and adds itself to the voters."""
+    """A controller without a log fetches the tested node's snapshot, and adds itself to the voter set."""
     new_node.enable_auto_join()
     cluster.join(new_node)
     quorum = cluster.await_quorum("the new node is a voter", lambda quorum: new_node.id in quorum.voters)

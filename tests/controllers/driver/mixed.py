@@ -1,4 +1,4 @@
-"""Three of Kafka's controllers and a tested node: the tested node joins, votes, is needed, crashes, and leaves."""
+"""Three Kafka controllers and a tested node, which joins, votes, completes the majority, crashes, and leaves."""
 
 import metadata
 from checks import check_status, learns_endpoint, resign_if_leader, same_log, same_snapshot
@@ -28,7 +28,7 @@ def mixed(report, cluster, tested):
 
 
 def joins(report, cluster, tested):
-    """A snapshot is taken first, so that the tested node has to fetch that before the log."""
+    """A snapshot is taken first, so that the tested node has to fetch the snapshot before the log."""
     leader = cluster.snapshot()
     cluster.join(tested)
     quorum = cluster.await_quorum("the tested node is an observer", lambda quorum: tested.id in quorum.observers)
@@ -53,7 +53,7 @@ def becomes_voter(report, cluster, tested):
 
 
 def is_needed(report, cluster, tested):
-    """With one of four voters gone, nothing is committed without the tested node."""
+    """With one of four voters down, nothing is committed without the tested node."""
     leader = cluster.quorum().leader
     cluster.other(leader, tested.id).kill()
     before = cluster.quorum().high_watermark
@@ -68,7 +68,7 @@ def is_needed(report, cluster, tested):
 
 
 def votes(report, cluster, tested):
-    """With one of four voters dead no leader is elected without the tested node's vote."""
+    """With one of four voters down, no leader is elected without the tested node's vote."""
     before = cluster.quorum()
     dead = cluster.other(before.leader, tested.id)
     dead.start()
@@ -101,7 +101,7 @@ def crashes(report, cluster, tested):
 
 
 def swaps_files(report, cluster, tested):
-    """A controller of Kafka replaces the tested node on its files, and then the reverse."""
+    """A Kafka controller starts on the tested node's data directory, and then the reverse."""
     tested.stop()
     kafka = KafkaController(*tested.arguments)
     cluster.nodes[tested.id] = kafka
@@ -147,7 +147,7 @@ def auto_joins(report, cluster, tested):
 
 
 def falls_behind_log_start(report, cluster, tested):
-    """While the tested node is down, the log that it needs next is deleted everywhere."""
+    """While the tested node is down, the leader's log start offset advances past the node's log end offset."""
     tested.kill()
     end = metadata.end(tested.metadata)
     leader = cluster.nodes[cluster.quorum().leader]

@@ -1,4 +1,4 @@
-"""What Kafka's controllers and the example's have in common: an identity, a directory, a process."""
+"""The base class of Kafka's controllers and example controllers: an identity, a directory, a process."""
 
 import re
 import signal
@@ -17,14 +17,14 @@ class NodeStatus:
 
     leader: int
     epoch: int
-    # Their ids, ascending.
+    # The voters' ids, in ascending order.
     voters: list
 
 
 class Node:
     def __init__(self, cluster, identity, directory, contact):
         """`directory` does not exist yet."""
-        # The arguments of another node that takes over this directory.
+        # The constructor arguments for another node that takes over this directory.
         self.arguments = cluster, identity, directory, contact
         self.cluster = cluster
         self.contact = contact
@@ -59,7 +59,7 @@ class Node:
         self.identity = replace(self.identity, directory=written[1])
 
     def move(self):
-        """From its next start on the node is at another port."""
+        """Gives the node a new port from its next start on."""
         self.identity = replace(self.identity, port=free_ports(1)[0])
         self._write_properties({"listeners": self.identity.endpoint, "advertised.listeners": self.identity.endpoint})
 

@@ -40,7 +40,7 @@ class Observer:
         return self._log.read_text().split("\n")[:-1]
 
     def image(self) -> Image:
-        """The result of all changes that it has printed."""
+        """Returns the image that results from all changes that the observer has printed."""
         image = Image()
         for line in self.lines():
             match line.replace(", ", ",").split():

@@ -1,4 +1,4 @@
-"""Static voters, upgraded to dynamic ones by Kafka's tool."""
+"""A static quorum, upgraded to a dynamic quorum (`kraft.version` 1) by kafka-features."""
 
 import java
 from checks import check_status, resign_if_leader, same_log

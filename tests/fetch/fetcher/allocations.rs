@@ -7,7 +7,7 @@ use kafka_coordination::fetch::{
 };
 use kafka_coordination::{ErrorCode, TopicId};
 
-const PARTITIONS: i32 = 10;
+const PARTITIONS_PER_TOPIC: i32 = 10;
 const ROUNDS: i64 = 50;
 const VERSION: i16 = 18;
 
@@ -22,8 +22,9 @@ fn request(partition: i32, fetch_offset: i64) -> PartitionRequest {
     }
 }
 
-/// Iterates over all contents of a plan. Returns the number of items.
-fn read(plan: FetchPlan<'_>) -> usize {
+/// Iterates over all contents of a `FetchPlan` (Kafka's `FetchRequestData`). Returns the number of
+/// items.
+fn count_request_items(plan: FetchPlan<'_>) -> usize {
     let topics = plan.topics(VERSION).map(|topic| topic.partitions.len());
     let forgotten = plan.forgotten(VERSION).map(|topic| topic.partitions.count());
     topics.sum::<usize>()
@@ -32,9 +33,9 @@ fn read(plan: FetchPlan<'_>) -> usize {
         + plan.topic_names().count()
 }
 
-/// Runs one round: builds a request, reads its plan, and handles a response with the given
-/// partitions.
-fn round(
+/// Runs one round trip: builds a request, iterates over its contents, and handles a response with
+/// the given partitions. Returns the number of items in the request.
+fn fetch_round(
     session: &mut FetcherSession,
     requested_partitions: impl Iterator<Item = (&'static str, PartitionRequest)>,
     response_partitions: &[(&'static str, i32)],
@@ -43,8 +44,8 @@ fn round(
     for (topic, request) in requested_partitions {
         builder.add(id(topic), topic, &request);
     }
-    let read = read(builder.build());
-    let head = ResponseHead {
+    let item_count = count_request_items(builder.build());
+    let header = ResponseHead {
         version: VERSION,
         error: ErrorCode::None,
         session_id: 7,
@@ -55,35 +56,39 @@ fn round(
         name: "",
         partitions: [*partition],
     });
-    let verdict = session.handle_response(head, topics);
+    let verdict = session.handle_response(header, topics);
     assert!(matches!(verdict, ResponseVerdict::Opened | ResponseVerdict::Continued), "{verdict:?}");
-    read
+    item_count
 }
 
 /// All partitions of three topics.
-fn all() -> impl Iterator<Item = (&'static str, i32)> {
+fn all_partitions() -> impl Iterator<Item = (&'static str, i32)> {
     ["bar", "foo", "a rather long name of a topic"]
         .into_iter()
-        .flat_map(|topic| (0..PARTITIONS).map(move |partition| (topic, partition)))
+        .flat_map(|topic| (0..PARTITIONS_PER_TOPIC).map(move |partition| (topic, partition)))
 }
 
 /// Returns a session after a full request for all partitions, and those partitions.
-fn opened() -> (FetcherSession, Vec<(&'static str, i32)>) {
+fn open_session() -> (FetcherSession, Vec<(&'static str, i32)>) {
     let mut session = FetcherSession::new(1);
-    let every: Vec<_> = all().collect();
-    round(&mut session, all().map(|(topic, partition)| (topic, request(partition, 0))), &every);
-    (session, every)
+    let session_partitions: Vec<_> = all_partitions().collect();
+    fetch_round(
+        &mut session,
+        all_partitions().map(|(topic, partition)| (topic, request(partition, 0))),
+        &session_partitions,
+    );
+    (session, session_partitions)
 }
 
 #[test]
 fn a_round_that_changes_nothing_allocates_nothing() {
-    let (mut session, _) = opened();
+    let (mut session, _) = open_session();
     let count = allocations(|| {
         for _ in 0..ROUNDS {
             let requested_partitions =
-                all().map(|(topic, partition)| (topic, request(partition, 0)));
-            let read = round(&mut session, requested_partitions, &[]);
-            assert_eq!(read, 33, "30 partitions and 3 names");
+                all_partitions().map(|(topic, partition)| (topic, request(partition, 0)));
+            let item_count = fetch_round(&mut session, requested_partitions, &[]);
+            assert_eq!(item_count, 33, "30 partitions and 3 names");
         }
     });
     assert_eq!(count, 0);
@@ -91,13 +96,13 @@ fn a_round_that_changes_nothing_allocates_nothing() {
 
 #[test]
 fn a_round_that_alters_every_partition_allocates_nothing() {
-    let (mut session, every) = opened();
+    let (mut session, session_partitions) = open_session();
     let mut rounds = |offsets: core::ops::Range<i64>| {
         for offset in offsets {
             let requested_partitions =
-                all().map(|(topic, partition)| (topic, request(partition, offset)));
-            let read = round(&mut session, requested_partitions, &every);
-            assert_eq!(read, 63, "all 30 partitions are sent too");
+                all_partitions().map(|(topic, partition)| (topic, request(partition, offset)));
+            let item_count = fetch_round(&mut session, requested_partitions, &session_partitions);
+            assert_eq!(item_count, 63, "all 30 partitions are sent too");
         }
     };
     // The first rounds size the buffers.
@@ -107,17 +112,18 @@ fn a_round_that_alters_every_partition_allocates_nothing() {
 
 #[test]
 fn adding_and_removing_partitions_allocates_only_topic_names() {
-    let (mut session, _) = opened();
+    let (mut session, _) = open_session();
     let mut rounds = |shifts: core::ops::Range<i64>| {
         for shift in shifts {
             // A sliding window over two thirds of the partitions: each round adds a third, removes
             // a third and changes the order.
             let shift = usize::try_from(shift * 10).unwrap_or_default() % 30;
-            let requested_partitions = all().chain(all()).skip(shift).take(20);
+            let requested_partitions =
+                all_partitions().chain(all_partitions()).skip(shift).take(20);
             let requested_partitions =
                 requested_partitions.map(|(topic, partition)| (topic, request(partition, 0)));
-            let read = round(&mut session, requested_partitions, &[]);
-            assert!(read >= 22, "20 partitions and 2 names");
+            let item_count = fetch_round(&mut session, requested_partitions, &[]);
+            assert!(item_count >= 22, "20 partitions and 2 names");
         }
     };
     // The first rounds size the buffers.
@@ -129,14 +135,14 @@ fn adding_and_removing_partitions_allocates_only_topic_names() {
 
 #[test]
 fn a_full_request_after_an_error_allocates_nothing() {
-    let (mut session, every) = opened();
+    let (mut session, session_partitions) = open_session();
     let mut rounds = |count| {
         for _ in 0..count {
             session.handle_error();
             let requested_partitions =
-                all().map(|(topic, partition)| (topic, request(partition, 0)));
-            let read = round(&mut session, requested_partitions, &every);
-            assert_eq!(read, 63, "all are sent");
+                all_partitions().map(|(topic, partition)| (topic, request(partition, 0)));
+            let item_count = fetch_round(&mut session, requested_partitions, &session_partitions);
+            assert_eq!(item_count, 63, "all partitions are sent");
         }
     };
     rounds(2);

@@ -1,4 +1,4 @@
-//! Test helpers for a fetcher's partitions, plans (Kafka's `FetchRequestData`) and responses.
+//! Test helpers for a fetcher's partitions, requests and responses.
 
 use kafka_coordination::fetch::{
     AnsweredTopic, FetchMetadata, FetchParams, FetchPlan, FetcherSession, ForgottenPartition,
@@ -7,38 +7,42 @@ use kafka_coordination::fetch::{
 use kafka_coordination::{ErrorCode, TopicId};
 
 /// Two topic ids, and the zero id for a topic without an id.
-pub(crate) const X: TopicId = TopicId::from_u128(0x1111);
-pub(crate) const Y: TopicId = TopicId::from_u128(0x2222);
+pub(crate) const TOPIC_ID_A: TopicId = TopicId::from_u128(0x1111);
+pub(crate) const TOPIC_ID_B: TopicId = TopicId::from_u128(0x2222);
 pub(crate) const NO_ID: TopicId = TopicId::ZERO;
 
 /// A partition: topic id, topic name, index.
-pub(crate) type Key = (TopicId, String, i32);
+pub(crate) type PartitionKey = (TopicId, String, i32);
 
 /// A requested partition: topic id, topic name, index, fetch parameters.
 pub(crate) type RequestedPartition<'a> = (TopicId, &'a str, i32, FetchParams);
 
-pub(crate) fn key(id: TopicId, topic: &str, partition: i32) -> Key {
+pub(crate) fn key(id: TopicId, topic: &str, partition: i32) -> PartitionKey {
     (id, topic.to_owned(), partition)
 }
 
-pub(crate) fn at(fetch_offset: i64) -> FetchParams {
+pub(crate) fn at_offset(fetch_offset: i64) -> FetchParams {
     FetchParams { log_start_offset: 0, ..FetchParams::new(fetch_offset, 200) }
 }
 
-/// Builds the plan of a request for these partitions.
-pub(crate) fn plan<'a>(
+/// Builds the request data (Kafka's `FetchRequestData`) for these partitions.
+pub(crate) fn build_request<'a>(
     session: &'a mut FetcherSession,
     requested_partitions: &[RequestedPartition<'_>],
 ) -> FetchPlan<'a> {
-    let mut list = session.wish();
+    let mut builder = session.wish();
     for &(id, topic, partition, params) in requested_partitions {
-        list.add(id, topic, &PartitionRequest { partition, params });
+        builder.add(id, topic, &PartitionRequest { partition, params });
     }
-    list.build()
+    builder.build()
 }
 
-pub(crate) fn keys<'a>(dropped: impl Iterator<Item = ForgottenPartition<'a>>) -> Vec<Key> {
-    dropped.map(|dropped| (dropped.id, dropped.topic.to_string(), dropped.partition)).collect()
+pub(crate) fn keys<'a>(
+    forgotten: impl Iterator<Item = ForgottenPartition<'a>>,
+) -> Vec<PartitionKey> {
+    forgotten
+        .map(|forgotten| (forgotten.id, forgotten.topic.to_string(), forgotten.partition))
+        .collect()
 }
 
 pub(crate) fn metadata(session_id: i32, epoch: i32) -> FetchMetadata {
@@ -46,27 +50,27 @@ pub(crate) fn metadata(session_id: i32, epoch: i32) -> FetchMetadata {
 }
 
 /// Handles a successful response that contains these partitions.
-pub(crate) fn handle(
+pub(crate) fn handle_success(
     session: &mut FetcherSession,
     version: i16,
     session_id: i32,
-    partitions: &[Key],
+    partitions: &[PartitionKey],
 ) -> ResponseVerdict {
-    let head = ResponseHead { version, error: ErrorCode::None, session_id, throttle_time_ms: 0 };
-    handle_head(session, head, partitions)
+    let header = ResponseHead { version, error: ErrorCode::None, session_id, throttle_time_ms: 0 };
+    handle_with_header(session, header, partitions)
 }
 
 /// Handles a response. It has topic names below version 13, and topic ids from version 13 on.
-pub(crate) fn handle_head(
+pub(crate) fn handle_with_header(
     session: &mut FetcherSession,
-    head: ResponseHead,
-    partitions: &[Key],
+    header: ResponseHead,
+    partitions: &[PartitionKey],
 ) -> ResponseVerdict {
-    let by_id = head.version >= 13;
+    let uses_topic_ids = header.version >= 13;
     let topics = partitions.iter().map(|(id, name, partition)| AnsweredTopic {
-        id: if by_id { *id } else { NO_ID },
-        name: if by_id { "" } else { name.as_str() },
+        id: if uses_topic_ids { *id } else { NO_ID },
+        name: if uses_topic_ids { "" } else { name.as_str() },
         partitions: [*partition],
     });
-    session.handle_response(head, topics)
+    session.handle_response(header, topics)
 }

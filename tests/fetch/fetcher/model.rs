@@ -1,7 +1,7 @@
 //! A reference model of the fetcher's side (Kafka's `FetchSessionHandler`): plain lists and maps,
 //! without derived state.
 
-use crate::fetcher::fixture::{Key, NO_ID, metadata};
+use crate::fetcher::fixture::{NO_ID, PartitionKey, metadata};
 use kafka_coordination::fetch::{FetchMetadata, FetchParams, LeakedSession};
 use kafka_coordination::{ErrorCode, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,10 +23,10 @@ pub(crate) struct Model {
 
 /// The result of `build`: Kafka's `FetchRequestData`.
 #[derive(Debug, Default, PartialEq)]
-pub(crate) struct Plan {
-    pub(crate) send: Vec<(Key, FetchParams)>,
-    pub(crate) forget: Vec<Key>,
-    pub(crate) replace: Vec<Key>,
+pub(crate) struct RequestData {
+    pub(crate) to_send: Vec<(PartitionKey, FetchParams)>,
+    pub(crate) to_forget: Vec<PartitionKey>,
+    pub(crate) to_replace: Vec<PartitionKey>,
     pub(crate) can_use_topic_ids: bool,
 }
 
@@ -40,39 +40,46 @@ impl Model {
         }
     }
 
-    pub(crate) fn build(&mut self, requested_partitions: &[(Key, FetchParams)]) -> Plan {
-        let mut list: Vec<(NameKey, PartitionData)> = Vec::new();
+    pub(crate) fn build(
+        &mut self,
+        requested_partitions: &[(PartitionKey, FetchParams)],
+    ) -> RequestData {
+        let mut requested: Vec<(NameKey, PartitionData)> = Vec::new();
         let mut names = BTreeMap::new();
-        let mut plan = Plan {
+        let mut request_data = RequestData {
             can_use_topic_ids: requested_partitions.iter().all(|((id, ..), _)| *id != NO_ID),
-            ..Plan::default()
+            ..RequestData::default()
         };
         for ((id, name, partition), params) in requested_partitions {
             let key = (name.clone(), *partition);
-            match list.iter_mut().find(|(known, _)| *known == key) {
+            match requested.iter_mut().find(|(existing_key, _)| *existing_key == key) {
                 Some((_, data)) => *data = (*id, *params),
-                None => list.push((key, (*id, *params))),
+                None => requested.push((key, (*id, *params))),
             }
             names.entry(*id).or_insert_with(|| name.clone());
         }
 
         if self.next.is_full() {
-            plan.send = list.iter().map(sent).collect();
-            self.partitions = list;
+            request_data.to_send = requested.iter().map(to_send_entry).collect();
+            self.partitions = requested;
         } else {
-            let find_requested =
-                |key: &NameKey| list.iter().find(|(known, _)| known == key).map(|(_, data)| *data);
+            let find_requested = |key: &NameKey| {
+                requested
+                    .iter()
+                    .find(|(existing_key, _)| existing_key == key)
+                    .map(|(_, data)| *data)
+            };
             let mut altered = Vec::new();
             let mut kept = Vec::new();
             for (key, cached) in &self.partitions {
                 let old = (cached.0, key.0.clone(), key.1);
                 let Some(data) = find_requested(key) else {
-                    plan.can_use_topic_ids &= cached.0 != NO_ID;
-                    plan.forget.push(old);
+                    request_data.can_use_topic_ids &= cached.0 != NO_ID;
+                    request_data.to_forget.push(old);
                     continue;
                 };
                 if data.0 != cached.0 && data.0 != NO_ID && cached.0 != NO_ID {
-                    plan.replace.push(old);
+                    request_data.to_replace.push(old);
                 }
                 if data != *cached {
                     altered.push((key.clone(), data));
@@ -80,17 +87,18 @@ impl Model {
                 kept.push((key.clone(), data));
             }
             let is_cached = |key: &NameKey| self.partitions.iter().any(|(cached, _)| cached == key);
-            let added: Vec<_> = list.iter().filter(|(key, _)| !is_cached(key)).cloned().collect();
-            plan.send = added.iter().chain(&altered).map(sent).collect();
+            let added: Vec<_> =
+                requested.iter().filter(|(key, _)| !is_cached(key)).cloned().collect();
+            request_data.to_send = added.iter().chain(&altered).map(to_send_entry).collect();
             kept.extend(added);
             self.partitions = kept;
         }
-        self.names = if plan.can_use_topic_ids { names } else { BTreeMap::new() };
-        plan
+        self.names = if request_data.can_use_topic_ids { names } else { BTreeMap::new() };
+        request_data
     }
 
     /// Handles a response. Returns whether it may be processed.
-    pub(crate) fn handle(
+    pub(crate) fn handle_response(
         &mut self,
         version: i16,
         error: ErrorCode,
@@ -137,6 +145,8 @@ impl Model {
     }
 }
 
-fn sent(((name, partition), (id, params)): &(NameKey, PartitionData)) -> (Key, FetchParams) {
+fn to_send_entry(
+    ((name, partition), (id, params)): &(NameKey, PartitionData),
+) -> (PartitionKey, FetchParams) {
     ((*id, name.clone(), *partition), *params)
 }

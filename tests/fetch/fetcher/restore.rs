@@ -1,6 +1,6 @@
 //! Export and import of a session, and the states that are rejected.
 
-use crate::fetcher::fixture::{NO_ID, X, Y, at, metadata};
+use crate::fetcher::fixture::{NO_ID, TOPIC_ID_A, TOPIC_ID_B, at_offset, metadata};
 use kafka_coordination::fetch::{FetchMetadata, FetcherSession, RestoreError, SessionPartition};
 use kafka_coordination::{TopicId, TopicName};
 
@@ -18,7 +18,7 @@ fn restore(
         id: *id,
         topic,
         partition: *partition,
-        params: at(0),
+        params: at_offset(0),
     });
     FetcherSession::restore(1, next, partitions, names.iter().map(|(id, topic)| (*id, topic)))
 }
@@ -32,21 +32,28 @@ fn restoring_an_invalid_state_returns_the_error_of_the_violated_invariant() {
         (restore(metadata(5, -2), &[], &[]), epoch(metadata(5, -2))),
         (restore(metadata(0, 1), &[], &[]), epoch(metadata(0, 1))),
         (
-            restore(next, &[(X, "foo", 1), (Y, "foo", 1)], &[]),
+            restore(next, &[(TOPIC_ID_A, "foo", 1), (TOPIC_ID_B, "foo", 1)], &[]),
             RestoreError::DuplicatePartition { topic: foo(), partition: 1 },
         ),
         (
-            restore(next, &[(X, "foo", 1)], &[(NO_ID, "foo")]),
+            restore(next, &[(TOPIC_ID_A, "foo", 1)], &[(NO_ID, "foo")]),
             RestoreError::ZeroTopicId { topic: foo() },
         ),
         (
-            restore(next, &[(X, "foo", 1)], &[(X, "foo"), (X, "foo")]),
-            RestoreError::DuplicateTopicId { id: X },
+            restore(next, &[(TOPIC_ID_A, "foo", 1)], &[(TOPIC_ID_A, "foo"), (TOPIC_ID_A, "foo")]),
+            RestoreError::DuplicateTopicId { id: TOPIC_ID_A },
         ),
-        (restore(next, &[], &[(X, "foo")]), RestoreError::UnusedTopicId { id: X, topic: foo() }),
         (
-            restore(next, &[(X, "foo", 1), (Y, "foo", 2)], &[(X, "foo")]),
-            RestoreError::UnnamedTopicId { id: Y, topic: foo(), partition: 2 },
+            restore(next, &[], &[(TOPIC_ID_A, "foo")]),
+            RestoreError::UnusedTopicId { id: TOPIC_ID_A, topic: foo() },
+        ),
+        (
+            restore(
+                next,
+                &[(TOPIC_ID_A, "foo", 1), (TOPIC_ID_B, "foo", 2)],
+                &[(TOPIC_ID_A, "foo")],
+            ),
+            RestoreError::UnnamedTopicId { id: TOPIC_ID_B, topic: foo(), partition: 2 },
         ),
     ];
     for (result, error) in cases {
@@ -60,12 +67,12 @@ fn valid_states_are_imported() {
         [metadata(0, 0), metadata(0, -1), metadata(-7, 0), metadata(5, -1), metadata(5, i32::MAX)]
     {
         // A session that does not use topic ids has no id-to-name map, even if partitions have ids.
-        let partitions = [(X, "foo", 0), (NO_ID, "foo", 1)];
+        let partitions = [(TOPIC_ID_A, "foo", 0), (NO_ID, "foo", 1)];
         assert_eq!(restore(next, &partitions, &[]).map(|it| it.next_metadata()), Ok(next));
         // Two topic names may share an id. The map holds only one of them.
-        let partitions = [(X, "foo", 0), (X, "bar", 0)];
+        let partitions = [(TOPIC_ID_A, "foo", 0), (TOPIC_ID_A, "bar", 0)];
         assert_eq!(
-            restore(next, &partitions, &[(X, "bar")]).map(|it| it.next_metadata()),
+            restore(next, &partitions, &[(TOPIC_ID_A, "bar")]).map(|it| it.next_metadata()),
             Ok(next)
         );
     }

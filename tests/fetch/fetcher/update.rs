@@ -9,7 +9,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Returns the contents of a plan, regardless of order.
+/// Returns the contents of a `FetchPlan` (Kafka's `FetchRequestData`), regardless of order.
 fn contents(plan: FetchPlan<'_>) -> impl PartialEq + core::fmt::Debug + use<> {
     fn set<T: core::fmt::Debug>(items: impl Iterator<Item = T>) -> (usize, BTreeSet<String>) {
         let items: Vec<_> = items.map(|item| format!("{item:?}")).collect();
@@ -29,17 +29,18 @@ proptest! {
     #![proptest_config(crate::seed::cases(256))]
 
     #[test]
-    fn an_update_plans_the_same_request_as_a_full_list(
+    fn an_update_builds_the_same_request_as_a_full_partition_list(
         rounds in vec((vec((0..2_usize, 0..3_i32, 0..16_u8, 0..4_i64), 0..4), 0..8_u8), 0..30),
     ) {
         let names = ["a", "b"].map(TopicName::from);
-        let (mut full, mut incremental) = (FetcherSession::new(1), FetcherSession::new(2));
+        let (mut rebuilt_session, mut updated_session) =
+            (FetcherSession::new(1), FetcherSession::new(2));
         let mut requested = BTreeMap::new();
-        for (edits, outcome) in rounds {
+        for (edits, response_choice) in rounds {
             let (mut removed, mut changed) = (Vec::new(), Vec::new());
-            for (topic, partition, variant, offset) in edits {
+            for (topic, partition, id_choice, offset) in edits {
                 // Mostly the topic's original id; sometimes no id, or the id of a recreated topic.
-                let id = [0, 10 + topic].get(usize::from(variant)).copied().unwrap_or(1 + topic);
+                let id = [0, 10 + topic].get(usize::from(id_choice)).copied().unwrap_or(1 + topic);
                 let (id, topic) = (TopicId::from_u128(id as u128), &names[topic]);
                 if offset == 0 {
                     removed.push((TopicIdPartition::new(id, partition), topic));
@@ -53,26 +54,30 @@ proptest! {
             });
             requested.extend(changed.iter().map(|it| ((it.topic, it.partition), *it)));
             // An update must list a partition under only one topic id. As in a request builder, a
-            // superseded id would stay known until the ids are collected again.
+            // replaced topic id would stay in the id-to-name map until the map is rebuilt.
             changed.retain(|it| requested[&(it.topic, it.partition)].id == it.id);
 
-            let mut builder = full.wish();
+            let mut builder = rebuilt_session.wish();
             for it in requested.values() {
                 let request = PartitionRequest { partition: it.partition, params: it.params };
                 builder.add(it.id, it.topic, &request);
             }
-            let updated = incremental.update(removed, changed);
+            let updated = updated_session.update(removed, changed);
             prop_assert_eq!(contents(builder.build()), contents(updated));
 
-            for session in [&mut full, &mut incremental] {
-                let error =
-                    if outcome == 0 { ErrorCode::InvalidFetchSessionEpoch } else { ErrorCode::None };
-                let head = ResponseHead { version: 12, error, session_id: 5, throttle_time_ms: 0 };
+            for session in [&mut rebuilt_session, &mut updated_session] {
+                let error = if response_choice == 0 {
+                    ErrorCode::InvalidFetchSessionEpoch
+                } else {
+                    ErrorCode::None
+                };
+                let header =
+                    ResponseHead { version: 12, error, session_id: 5, throttle_time_ms: 0 };
                 let topics = requested.values().map(|it| {
                     AnsweredTopic { id: it.id, name: it.topic, partitions: [it.partition] }
                 });
-                let verdict = session.handle_response(head, topics);
-                prop_assert_eq!(verdict.is_processable(), outcome != 0);
+                let verdict = session.handle_response(header, topics);
+                prop_assert_eq!(verdict.is_processable(), response_choice != 0);
             }
         }
     }

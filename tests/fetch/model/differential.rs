@@ -1,9 +1,9 @@
 //! Differential testing: replays each step of a cache on the reference model, and compares them.
 
-use crate::model::driver::{CacheSnapshot, Finished, Step, StepOutcome, Visited, run};
+use crate::model::driver::{CacheSnapshot, FinishCall, Step, StepOutcome, VisitedPartition, run};
 use crate::model::operation::TimedOperation;
-use crate::model::reference::{Context, Counts, Entry, Model, Response, Setup};
-use crate::model::request::Key;
+use crate::model::reference::{CacheParams, Context, EventCounters, Model, Response, SessionEntry};
+use crate::model::request::PartitionKey;
 use kafka_coordination::Monotonic;
 use kafka_coordination::fetch::{
     CacheStats, CachedPartition, ChangeTracking, FetchAnswer, Reported, SessionState,
@@ -13,14 +13,14 @@ use proptest::test_runner::TestCaseResult;
 use std::collections::BTreeMap;
 
 /// The reference model, and its open contexts by context id.
-pub(crate) struct Differential {
+pub(crate) struct ModelChecker {
     pub(crate) model: Model,
     contexts: BTreeMap<usize, Context>,
 }
 
-impl Differential {
-    pub(crate) fn new(setup: &Setup) -> Self {
-        Self { model: Model::new(setup), contexts: BTreeMap::new() }
+impl ModelChecker {
+    pub(crate) fn new(cache_params: &CacheParams) -> Self {
+        Self { model: Model::new(cache_params), contexts: BTreeMap::new() }
     }
 
     /// Replays a step of the cache on the model, and compares the results.
@@ -55,19 +55,19 @@ impl Differential {
         }
         prop_assert_eq!(self.sessions(), without_tracking_fields(&step.after));
         prop_assert_eq!(self.model.next_shard, step.after.state.next_shard);
-        prop_assert_eq!(self.model.counts, counts_of(&step.after.stats));
+        prop_assert_eq!(self.model.counts, counters_of(&step.after.stats));
         let totals = (step.after.stats.sessions, step.after.stats.partitions);
         let sessions = self.model.sessions().len() as u64;
         prop_assert_eq!((sessions, self.model.partitions() as u64), totals);
         Ok(())
     }
 
-    fn finish(&mut self, finished: &Finished, now: i64) -> TestCaseResult {
+    fn finish(&mut self, finished: &FinishCall, now: i64) -> TestCaseResult {
         let context = self.contexts.remove(&finished.context).unwrap();
         let size = Model::response_size(&context, &finished.read_results);
         prop_assert_eq!([size; 2], finished.sizes);
-        let offered = finished.response.session_id;
-        let expected = self.model.finish(&context, &finished.read_results, offered, now);
+        let new_session_id = finished.response.session_id;
+        let expected = self.model.finish(&context, &finished.read_results, new_session_id, now);
         let actual = response_of(&finished.response, finished.included.clone());
         prop_assert_eq!(expected, actual);
         Ok(())
@@ -83,7 +83,7 @@ impl Differential {
                 epoch: session.epoch,
                 uses_topic_ids: session.uses_topic_ids,
                 fetcher: session.fetcher,
-                asked_by: session.asked_by,
+                asked_by: session.last_fetcher,
                 principal: session.principal,
                 profile: session.profile,
                 created: Monotonic::from_millis(session.created),
@@ -98,14 +98,17 @@ impl Differential {
 }
 
 /// Runs the operations on a cache and on its model.
-pub(crate) fn run_and_compare(setup: &Setup, operations: &[TimedOperation]) -> TestCaseResult {
-    let mut differential = Differential::new(setup);
-    run(setup, ChangeTracking::Off, operations, |_, step| differential.replay(step))
+pub(crate) fn run_and_compare(
+    cache_params: &CacheParams,
+    operations: &[TimedOperation],
+) -> TestCaseResult {
+    let mut checker = ModelChecker::new(cache_params);
+    run(cache_params, ChangeTracking::Off, operations, |_, step| checker.replay(step))
 }
 
 /// Returns the exported sessions, with the change tracking fields reset.
-fn without_tracking_fields(view: &CacheSnapshot) -> Vec<SessionState> {
-    let mut sessions = view.state.sessions.clone();
+fn without_tracking_fields(snapshot: &CacheSnapshot) -> Vec<SessionState> {
+    let mut sessions = snapshot.state.sessions.clone();
     for session in &mut sessions {
         session.visits_all = true;
         session.quiet_at = None;
@@ -116,7 +119,7 @@ fn without_tracking_fields(view: &CacheSnapshot) -> Vec<SessionState> {
     sessions
 }
 
-fn state_of(entry: &Entry) -> CachedPartition {
+fn state_of(entry: &SessionEntry) -> CachedPartition {
     CachedPartition {
         topic_id: entry.key.id,
         topic: entry.name().map(Into::into),
@@ -130,8 +133,8 @@ fn state_of(entry: &Entry) -> CachedPartition {
     }
 }
 
-fn to_visited(entries: &[Entry]) -> Vec<Visited> {
-    let to_visited = entries.iter().map(|entry| Visited {
+fn to_visited(entries: &[SessionEntry]) -> Vec<VisitedPartition> {
+    let to_visited = entries.iter().map(|entry| VisitedPartition {
         key: entry.key.clone(),
         is_resolved: entry.is_resolved,
         params: entry.params,
@@ -149,10 +152,10 @@ fn response_of(response: &FetchAnswer, included: Vec<bool>) -> Response {
     }
 }
 
-pub(crate) fn counts_of(stats: &CacheStats) -> Counts {
-    Counts {
+pub(crate) fn counters_of(stats: &CacheStats) -> EventCounters {
+    EventCounters {
         created: stats.created,
-        refused: stats.refused,
+        rejected: stats.refused,
         closed: stats.closed,
         over_limit: stats.over_limit,
         evicted_stale: stats.evicted_stale,
@@ -165,8 +168,8 @@ pub(crate) fn counts_of(stats: &CacheStats) -> Counts {
 }
 
 /// The keys of exported partitions.
-pub(crate) fn keys(session: &SessionState) -> Vec<Key> {
-    let keys = session.partitions.iter().map(|it| Key {
+pub(crate) fn keys(session: &SessionState) -> Vec<PartitionKey> {
+    let keys = session.partitions.iter().map(|it| PartitionKey {
         id: it.topic_id,
         name: it.topic.as_ref().map(|name| name.as_str().to_owned()).unwrap_or_default(),
         partition: it.partition,

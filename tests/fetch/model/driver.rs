@@ -1,11 +1,14 @@
-//! Resolves random operations against the current state of a cache, and runs them step by step.
+//! Resolves random operations against the current state of a fetch session cache, and runs them
+//! step by step. A fetch context is open from `FetchCache::begin` until its response, and it visits
+//! the partitions that the broker has to read.
 
 use crate::model::operation::{
-    EpochPlan, KeyPlan, Operation, ReadsPlan, RequestPlan, SessionPlan, TimedOperation, VersionPlan,
+    EpochSpec, KeySpec, Operation, ReadsSpec, RequestSpec, SessionIdSpec, TimedOperation,
+    VersionSpec,
 };
 use crate::model::read_result::ReadResult;
-use crate::model::reference::Setup;
-use crate::model::request::{Key, Request};
+use crate::model::reference::CacheParams;
+use crate::model::request::{PartitionKey, Request};
 use crate::model::topic_set::{id, name};
 use kafka_coordination::fetch::{
     CacheConfig, CacheState, CacheStats, ChangeTracking, ContextKind, FetchAnswer, FetchCache,
@@ -16,12 +19,12 @@ use proptest::test_runner::TestCaseResult;
 use rand_pcg::Pcg64Mcg;
 
 /// The maximum number of open contexts.
-const CONTEXTS: usize = 5;
+const MAX_OPEN_CONTEXTS: usize = 5;
 
 /// A partition as `FetchCache::visit` yields it.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Visited {
-    pub(crate) key: Key,
+pub(crate) struct VisitedPartition {
+    pub(crate) key: PartitionKey,
     pub(crate) is_resolved: bool,
     pub(crate) params: FetchParams,
 }
@@ -45,7 +48,7 @@ impl CacheSnapshot {
 
 /// A request and the result of its `FetchCache::begin`, which accepted or rejected it.
 #[derive(Clone, Debug)]
-pub(crate) struct Begun {
+pub(crate) struct BeginCall {
     /// The unique id of the context.
     pub(crate) context: usize,
     pub(crate) request: Request,
@@ -53,32 +56,32 @@ pub(crate) struct Begun {
     pub(crate) error: ErrorCode,
     pub(crate) session_id: i32,
     pub(crate) partition_count: usize,
-    pub(crate) visited: Vec<Visited>,
+    pub(crate) visited: Vec<VisitedPartition>,
 }
 
 /// The inputs and the results of a `FetchCache::finish`.
 #[derive(Clone, Debug)]
-pub(crate) struct Finished {
+pub(crate) struct FinishCall {
     pub(crate) context: usize,
     pub(crate) kind: ContextKind,
     pub(crate) version: i16,
     pub(crate) uses_topic_ids: bool,
-    pub(crate) read_results: Vec<(Key, ReadResult)>,
+    pub(crate) read_results: Vec<(PartitionKey, ReadResult)>,
     pub(crate) included: Vec<bool>,
     /// The results of two calls of `response_size`, and whether they changed anything.
     pub(crate) sizes: [u64; 2],
-    pub(crate) sizing_changed: bool,
+    pub(crate) sizing_changed_state: bool,
     /// Whether `finish` kept the number, the order and the contents of the reads.
-    pub(crate) reads_kept: bool,
+    pub(crate) reads_unchanged: bool,
     pub(crate) response: FetchAnswer,
 }
 
 /// What a step did.
 #[derive(Clone, Debug)]
 pub(crate) enum StepOutcome {
-    Begun(Begun),
-    Visited(usize, Vec<Visited>),
-    Finished(Finished),
+    Begun(BeginCall),
+    Visited(usize, Vec<VisitedPartition>),
+    Finished(FinishCall),
     Throttled(usize, FetchAnswer),
     Dropped(usize),
     EpochSet(i32, i32),
@@ -98,7 +101,7 @@ struct OpenContext {
     context_id: usize,
     context: FetchContext,
     uses_topic_ids: bool,
-    visited: Vec<Visited>,
+    visited: Vec<VisitedPartition>,
 }
 
 /// A cache and its clients.
@@ -106,42 +109,42 @@ pub(crate) struct Driver {
     pub(crate) cache: FetchCache,
     pub(crate) random: Pcg64Mcg,
     now: i64,
-    open: Vec<OpenContext>,
-    contexts: usize,
+    open_contexts: Vec<OpenContext>,
+    next_context_id: usize,
     issued_ids: Vec<i32>,
     /// The snapshot after the last step.
-    last: CacheSnapshot,
+    last_snapshot: CacheSnapshot,
 }
 
-/// Returns the cache config for a setup.
-pub(crate) fn config(setup: &Setup, tracking: ChangeTracking) -> CacheConfig {
+/// Returns the `CacheConfig` for these parameters.
+pub(crate) fn config(cache_params: &CacheParams, tracking: ChangeTracking) -> CacheConfig {
     CacheConfig::default()
-        .with_shards(setup.shards)
-        .and_then(|it| it.with_slots(setup.slots))
-        .and_then(|it| it.with_eviction_ms(setup.eviction_ms))
-        .and_then(|it| it.with_session_partitions_max(setup.limits.session_partitions))
+        .with_shards(cache_params.shards)
+        .and_then(|it| it.with_slots(cache_params.slots))
+        .and_then(|it| it.with_eviction_ms(cache_params.eviction_ms))
+        .and_then(|it| it.with_session_partitions_max(cache_params.limits.session_partitions))
         .unwrap()
-        .with_cached_partitions_max(setup.limits.cached_partitions)
-        .with_principal_sessions_max(setup.limits.principal_sessions)
-        .with_first_shard(setup.first_shard)
+        .with_cached_partitions_max(cache_params.limits.cached_partitions)
+        .with_principal_sessions_max(cache_params.limits.principal_sessions)
+        .with_first_shard(cache_params.first_shard)
         .with_change_tracking(tracking)
 }
 
 /// Runs the operations, and calls `check` after each step.
 pub(crate) fn run(
-    setup: &Setup,
+    cache_params: &CacheParams,
     tracking: ChangeTracking,
     operations: &[TimedOperation],
     mut check: impl FnMut(&mut Driver, &Step) -> TestCaseResult,
 ) -> TestCaseResult {
-    let cache = FetchCache::new(config(setup, tracking));
+    let cache = FetchCache::new(config(cache_params, tracking));
     let mut driver = Driver {
-        last: CacheSnapshot::of(&cache),
+        last_snapshot: CacheSnapshot::of(&cache),
         cache,
         random: Pcg64Mcg::new(0x9e37_79b9),
         now: 1000,
-        open: Vec::new(),
-        contexts: 0,
+        open_contexts: Vec::new(),
+        next_context_id: 0,
         issued_ids: Vec::new(),
     };
     for (ms, operation) in operations {
@@ -149,30 +152,32 @@ pub(crate) fn run(
         match operation {
             Operation::Fetch(request, reads) => {
                 driver.step(&mut check, |driver| Some(driver.begin(request)))?;
-                let last = driver.open.len() - 1;
-                driver.step(&mut check, |driver| Some(driver.finish(last, reads)))?;
+                let last_index = driver.open_contexts.len() - 1;
+                driver.step(&mut check, |driver| Some(driver.finish(last_index, reads)))?;
             }
             Operation::Begin(request) => {
                 driver.step(&mut check, |driver| Some(driver.begin(request)))?;
-                if driver.open.len() > CONTEXTS {
+                if driver.open_contexts.len() > MAX_OPEN_CONTEXTS {
                     driver.step(&mut check, |driver| Some(driver.drop_context(0)))?;
                 }
             }
-            Operation::Visit(at) => driver.step(&mut check, |driver| driver.visit_again(*at))?,
-            Operation::Finish(at, reads) => driver.step(&mut check, |driver| {
-                let at = driver.context(*at)?;
-                Some(driver.finish(at, reads))
+            Operation::Visit(index) => {
+                driver.step(&mut check, |driver| driver.visit_again(*index))?;
+            }
+            Operation::Finish(index, reads) => driver.step(&mut check, |driver| {
+                let index = driver.context_index(*index)?;
+                Some(driver.finish(index, reads))
             })?,
-            Operation::Throttle(at, ms) => driver.step(&mut check, |driver| {
-                let at = driver.context(*at)?;
-                Some(driver.throttle(at, *ms))
+            Operation::Throttle(index, ms) => driver.step(&mut check, |driver| {
+                let index = driver.context_index(*index)?;
+                Some(driver.throttle(index, *ms))
             })?,
-            Operation::Drop(at) => driver.step(&mut check, |driver| {
-                let at = driver.context(*at)?;
-                Some(driver.drop_context(at))
+            Operation::Drop(index) => driver.step(&mut check, |driver| {
+                let index = driver.context_index(*index)?;
+                Some(driver.drop_context(index))
             })?,
-            Operation::NearWrap(at, off) => {
-                driver.step(&mut check, |driver| driver.set_epoch(*at, *off))?;
+            Operation::SetEpochNearWrap(index, distance) => {
+                driver.step(&mut check, |driver| driver.set_epoch(*index, *distance))?;
             }
             Operation::Mark(key, change) => driver.step(&mut check, |driver| {
                 let (id, name) = (id(key.1), name(key.0));
@@ -196,59 +201,59 @@ impl Driver {
     fn step(
         &mut self,
         check: &mut impl FnMut(&mut Self, &Step) -> TestCaseResult,
-        act: impl FnOnce(&mut Self) -> Option<StepOutcome>,
+        action: impl FnOnce(&mut Self) -> Option<StepOutcome>,
     ) -> TestCaseResult {
-        let Some(outcome) = act(self) else { return Ok(()) };
+        let Some(outcome) = action(self) else { return Ok(()) };
         let after = CacheSnapshot::of(&self.cache);
         let step = Step {
             now: self.now(),
             outcome,
-            before: core::mem::replace(&mut self.last, after.clone()),
+            before: core::mem::replace(&mut self.last_snapshot, after.clone()),
             after,
         };
         check(self, &step)
     }
 
-    fn context(&self, at: u8) -> Option<usize> {
-        usize::from(at).checked_rem(self.open.len())
+    fn context_index(&self, index: u8) -> Option<usize> {
+        usize::from(index).checked_rem(self.open_contexts.len())
     }
 
-    fn live_session(&self, at: u8) -> Option<SessionState> {
+    fn live_session(&self, index: u8) -> Option<SessionState> {
         let mut sessions = self.cache.export().sessions;
-        let at = usize::from(at).checked_rem(sessions.len())?;
-        Some(sessions.swap_remove(at))
+        let index = usize::from(index).checked_rem(sessions.len())?;
+        Some(sessions.swap_remove(index))
     }
 
-    fn request(&self, plan: &RequestPlan) -> Request {
-        let session = match plan.session {
-            SessionPlan::Live(at) => self.live_session(at),
+    fn request(&self, spec: &RequestSpec) -> Request {
+        let session = match spec.session {
+            SessionIdSpec::Live(index) => self.live_session(index),
             _ => None,
         };
-        let session_id = match plan.session {
-            SessionPlan::Zero => 0,
-            SessionPlan::Live(_) => session.as_ref().map_or(0, |session| session.id),
-            SessionPlan::Issued(at) => usize::from(at)
+        let session_id = match spec.session {
+            SessionIdSpec::Zero => 0,
+            SessionIdSpec::Live(_) => session.as_ref().map_or(0, |session| session.id),
+            SessionIdSpec::Issued(index) => usize::from(index)
                 .checked_rem(self.issued_ids.len())
-                .map_or(0, |at| self.issued_ids[at]),
-            SessionPlan::Arbitrary(id) => id,
+                .map_or(0, |index| self.issued_ids[index]),
+            SessionIdSpec::Arbitrary(id) => id,
         };
         let expected = session.as_ref().map_or(0, |session| session.epoch);
-        let epoch = match plan.epoch {
-            EpochPlan::Expected => expected,
-            EpochPlan::Final => -1,
-            EpochPlan::Initial => 0,
-            EpochPlan::Off(by) => expected.wrapping_add(by),
-            EpochPlan::Arbitrary(epoch) => epoch,
+        let epoch = match spec.epoch {
+            EpochSpec::Expected => expected,
+            EpochSpec::Final => -1,
+            EpochSpec::Initial => 0,
+            EpochSpec::Relative(delta) => expected.wrapping_add(delta),
+            EpochSpec::Arbitrary(epoch) => epoch,
         };
-        let version = match (plan.version, &session) {
-            (VersionPlan::Any(version), _) => version,
-            (VersionPlan::Matching(at), Some(session)) if session.uses_topic_ids => {
-                13 + i16::from(at % 6)
+        let version = match (spec.version, &session) {
+            (VersionSpec::Any(version), _) => version,
+            (VersionSpec::Matching(index), Some(session)) if session.uses_topic_ids => {
+                13 + i16::from(index % 6)
             }
-            (VersionPlan::Matching(at), Some(_)) => 7 + i16::from(at % 6),
-            (VersionPlan::Matching(at), None) => 7 + i16::from(at % 12),
+            (VersionSpec::Matching(index), Some(_)) => 7 + i16::from(index % 6),
+            (VersionSpec::Matching(index), None) => 7 + i16::from(index % 12),
         };
-        let key = |&(name_index, id_index, partition): &KeyPlan| Key {
+        let key = |&(name_index, id_index, partition): &KeySpec| PartitionKey {
             id: id(id_index),
             name: name(name_index).to_owned(),
             partition,
@@ -256,23 +261,23 @@ impl Driver {
         Request {
             version,
             metadata: FetchMetadata { session_id, epoch },
-            fetcher: if plan.is_follower { FetcherKind::Follower } else { FetcherKind::Consumer },
-            profile: Profile { read_committed: plan.read_committed, host: plan.host_profile },
-            principal: plan.principal,
-            requested: plan.requested.iter().map(|(it, params)| (key(it), *params)).collect(),
-            forgotten: plan.forgotten.iter().map(key).collect(),
-            names: plan.names,
+            fetcher: if spec.is_follower { FetcherKind::Follower } else { FetcherKind::Consumer },
+            profile: Profile { read_committed: spec.read_committed, host: spec.host_profile },
+            principal: spec.principal,
+            requested: spec.requested.iter().map(|(it, params)| (key(it), *params)).collect(),
+            forgotten: spec.forgotten.iter().map(key).collect(),
+            names: spec.names,
         }
     }
 
-    fn begin(&mut self, plan: &RequestPlan) -> StepOutcome {
-        let request = self.request(plan);
+    fn begin(&mut self, spec: &RequestSpec) -> StepOutcome {
+        let request = self.request(spec);
         let now = self.now();
         let context = request.begin(&mut self.cache, now);
         let visited = visit(&mut self.cache, &context);
-        let context_id = self.contexts;
-        self.contexts += 1;
-        let begun = Begun {
+        let context_id = self.next_context_id;
+        self.next_context_id += 1;
+        let begun = BeginCall {
             context: context_id,
             kind: context.kind(),
             error: context.error(),
@@ -281,7 +286,7 @@ impl Driver {
             visited: visited.clone(),
             request,
         };
-        self.open.push(OpenContext {
+        self.open_contexts.push(OpenContext {
             context_id,
             uses_topic_ids: begun.request.uses_topic_ids(),
             context,
@@ -290,22 +295,23 @@ impl Driver {
         StepOutcome::Begun(begun)
     }
 
-    fn visit_again(&mut self, at: u8) -> Option<StepOutcome> {
-        let at = self.context(at)?;
-        let open = &mut self.open[at];
+    fn visit_again(&mut self, index: u8) -> Option<StepOutcome> {
+        let index = self.context_index(index)?;
+        let open = &mut self.open_contexts[index];
         open.visited = visit(&mut self.cache, &open.context);
         Some(StepOutcome::Visited(open.context_id, open.visited.clone()))
     }
 
-    fn finish(&mut self, at: usize, plan: &ReadsPlan) -> StepOutcome {
-        let open = self.open.remove(at);
+    fn finish(&mut self, index: usize, spec: &ReadsSpec) -> StepOutcome {
+        let open = self.open_contexts.remove(index);
         let (context_id, context) = (open.context_id, open.context);
-        let mut read_results = plan.read_results_of(&open.visited);
-        if plan.is_repeated && !read_results.is_empty() {
+        let mut read_results = spec.read_results_of(&open.visited);
+        if spec.duplicates_first_read && !read_results.is_empty() {
             read_results.push(read_results[0].clone());
         }
         // A partition that has left the session has no slot and cannot be passed in.
-        let slot = |key: &Key| self.cache.slots(&context).find(key.id, &key.name, key.partition);
+        let slot =
+            |key: &PartitionKey| self.cache.slots(&context).find(key.id, &key.name, key.partition);
         let slots: Vec<_> = read_results.iter().map(|(key, _)| slot(key)).collect();
         let (read_results, mut reads): (Vec<_>, Vec<PartitionRead>) = read_results
             .into_iter()
@@ -315,7 +321,7 @@ impl Driver {
             })
             .unzip();
         let sizes = [(); 2].map(|()| self.cache.response_size(&context, &reads));
-        let sizing_changed = self.last.state != self.cache.export();
+        let sizing_changed_state = self.last_snapshot.state != self.cache.export();
         let (kind, version) = (context.kind(), context.version());
         let passed_in = reads.clone();
         let now = self.now();
@@ -323,9 +329,9 @@ impl Driver {
         if kind == ContextKind::Full && response.session_id != 0 {
             self.issued_ids.push(response.session_id);
         }
-        let reads_kept = passed_in.len() == reads.len()
+        let reads_unchanged = passed_in.len() == reads.len()
             && passed_in.iter().zip(&reads).all(|(before, after)| is_same_read(before, after));
-        StepOutcome::Finished(Finished {
+        StepOutcome::Finished(FinishCall {
             context: context_id,
             kind,
             version,
@@ -333,38 +339,38 @@ impl Driver {
             read_results,
             included: reads.iter().map(PartitionRead::is_included).collect(),
             sizes,
-            sizing_changed,
-            reads_kept,
+            sizing_changed_state,
+            reads_unchanged,
             response,
         })
     }
 
-    fn throttle(&mut self, at: usize, ms: i32) -> StepOutcome {
-        let open = self.open.remove(at);
+    fn throttle(&mut self, index: usize, ms: i32) -> StepOutcome {
+        let open = self.open_contexts.remove(index);
         StepOutcome::Throttled(open.context_id, self.cache.throttle(open.context, ms))
     }
 
-    fn drop_context(&mut self, at: usize) -> StepOutcome {
-        StepOutcome::Dropped(self.open.remove(at).context_id)
+    fn drop_context(&mut self, index: usize) -> StepOutcome {
+        StepOutcome::Dropped(self.open_contexts.remove(index).context_id)
     }
 
-    /// Sets a session's epoch to `i32::MAX - off`. Skipped while contexts are open, because their
-    /// epochs could become current again.
-    fn set_epoch(&mut self, at: u8, off: i32) -> Option<StepOutcome> {
-        if !self.open.is_empty() {
+    /// Sets a session's epoch to `i32::MAX - distance`. Skipped while contexts are open, because
+    /// their epochs could become current again.
+    fn set_epoch(&mut self, index: u8, distance: i32) -> Option<StepOutcome> {
+        if !self.open_contexts.is_empty() {
             return None;
         }
-        let id = self.live_session(at)?.id;
-        let epoch = i32::MAX - off;
+        let id = self.live_session(index)?.id;
+        let epoch = i32::MAX - distance;
         self.cache.set_session_epoch(id, epoch);
         Some(StepOutcome::EpochSet(id, epoch))
     }
 }
 
 /// Returns the partitions that a context has to read.
-pub(crate) fn visit(cache: &mut FetchCache, context: &FetchContext) -> Vec<Visited> {
-    let visited = cache.visit(context).map(|it| Visited {
-        key: Key {
+pub(crate) fn visit(cache: &mut FetchCache, context: &FetchContext) -> Vec<VisitedPartition> {
+    let visited = cache.visit(context).map(|it| VisitedPartition {
+        key: PartitionKey {
             id: it.topic_id,
             name: it.topic.map(|name| name.as_str().to_owned()).unwrap_or_default(),
             partition: it.partition,
@@ -375,15 +381,18 @@ pub(crate) fn visit(cache: &mut FetchCache, context: &FetchContext) -> Vec<Visit
     visited.collect()
 }
 
-impl ReadsPlan {
+impl ReadsSpec {
     /// Returns the read results for the visited partitions.
-    pub(crate) fn read_results_of(&self, visited: &[Visited]) -> Vec<(Key, ReadResult)> {
+    pub(crate) fn read_results_of(
+        &self,
+        visited: &[VisitedPartition],
+    ) -> Vec<(PartitionKey, ReadResult)> {
         let mut read_results: Vec<_> = visited
             .iter()
             .enumerate()
-            .filter(|(at, _)| self.omitted >> (at % 16) & 1 == 0)
-            .map(|(at, visited)| {
-                let read_result = self.read_results[at % self.read_results.len()];
+            .filter(|(index, _)| self.omitted >> (index % 16) & 1 == 0)
+            .map(|(index, visited)| {
+                let read_result = self.read_results[index % self.read_results.len()];
                 (visited.key.clone(), read_result)
             })
             .collect();
@@ -409,7 +418,7 @@ fn is_same_read(before: &PartitionRead, after: &PartitionRead) -> bool {
             has_diverging_epoch: read.has_diverging_epoch(),
             has_current_leader: read.has_current_leader(),
             has_snapshot_id: read.has_snapshot_id(),
-            aborted: read.aborted_transactions(),
+            aborted_transactions: read.aborted_transactions(),
         };
         (read.slot(), read_result, read.is_revisited())
     };

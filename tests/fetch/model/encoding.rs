@@ -11,45 +11,45 @@ pub(crate) fn encode(
     version: i16,
     error: i16,
     session_id: i32,
-    list: &[ResponsePartition<'_>],
+    partitions: &[ResponsePartition<'_>],
 ) -> Vec<u8> {
-    let mut body = Body { is_flexible: version >= 12, bytes: Vec::new() };
+    let mut body = BodyWriter { is_flexible: version >= 12, bytes: Vec::new() };
     body.put(&0_i32.to_be_bytes());
     if version >= 7 {
         body.put(&error.to_be_bytes());
         body.put(&session_id.to_be_bytes());
     }
-    let topics: Vec<_> = list
+    let topics: Vec<_> = partitions
         .chunk_by(|left, right| if version >= 13 { left.0 == right.0 } else { left.1 == right.1 })
         .collect();
-    body.count(topics.len());
+    body.put_length(topics.len());
     for topic in topics {
         if version >= 13 {
             body.put(topic[0].0.as_bytes());
         } else {
             body.put_string(topic[0].1.unwrap_or_default());
         }
-        body.count(topic.len());
+        body.put_length(topic.len());
         for &(_, _, partition, read_result) in topic {
-            body.partition(version, partition, read_result);
+            body.put_partition(version, partition, read_result);
         }
-        body.tags(&[]);
+        body.put_tagged_fields(&[]);
     }
-    body.tags(&[]);
+    body.put_tagged_fields(&[]);
     body.bytes
 }
 
-struct Body {
+struct BodyWriter {
     is_flexible: bool,
     bytes: Vec<u8>,
 }
 
-impl Body {
+impl BodyWriter {
     fn put(&mut self, bytes: &[u8]) {
         self.bytes.extend_from_slice(bytes);
     }
 
-    fn varint(&mut self, mut value: usize) {
+    fn put_varint(&mut self, mut value: usize) {
         while value >= 0x80 {
             self.bytes.push(value as u8 | 0x80);
             value >>= 7;
@@ -57,9 +57,9 @@ impl Body {
         self.bytes.push(value as u8);
     }
 
-    fn count(&mut self, count: usize) {
+    fn put_length(&mut self, count: usize) {
         if self.is_flexible {
-            self.varint(count + 1);
+            self.put_varint(count + 1);
         } else {
             self.put(&(count as i32).to_be_bytes());
         }
@@ -67,7 +67,7 @@ impl Body {
 
     fn put_string(&mut self, string: &str) {
         if self.is_flexible {
-            self.varint(string.len() + 1);
+            self.put_varint(string.len() + 1);
         } else {
             self.put(&(string.len() as i16).to_be_bytes());
         }
@@ -75,18 +75,18 @@ impl Body {
     }
 
     /// Writes the tagged fields, which end every struct in flexible versions.
-    fn tags(&mut self, fields: &[(usize, Vec<u8>)]) {
+    fn put_tagged_fields(&mut self, fields: &[(usize, Vec<u8>)]) {
         if self.is_flexible {
-            self.varint(fields.len());
+            self.put_varint(fields.len());
             for (tag, bytes) in fields {
-                self.varint(*tag);
-                self.varint(bytes.len());
+                self.put_varint(*tag);
+                self.put_varint(bytes.len());
                 self.put(bytes);
             }
         }
     }
 
-    fn partition(&mut self, version: i16, partition: i32, read_result: &ReadResult) {
+    fn put_partition(&mut self, version: i16, partition: i32, read_result: &ReadResult) {
         self.put(&partition.to_be_bytes());
         self.put(&read_result.error.code().to_be_bytes());
         self.put(&read_result.high_watermark.to_be_bytes());
@@ -97,12 +97,12 @@ impl Body {
             self.put(&read_result.log_start.to_be_bytes());
         }
         if version >= 4 {
-            self.aborted(read_result.aborted);
+            self.put_aborted_transactions(read_result.aborted_transactions);
         }
         if version >= 11 {
             self.put(&(-1_i32).to_be_bytes());
         }
-        self.count(read_result.records as usize);
+        self.put_length(read_result.records as usize);
         self.bytes.extend((0..read_result.records).map(|_| 0));
         let mut fields = Vec::new();
         // Each tagged field is a struct, which ends with its own empty list of tagged fields.
@@ -115,18 +115,18 @@ impl Body {
         if read_result.has_snapshot_id {
             fields.push((2, vec![0; 8 + 4 + 1]));
         }
-        self.tags(&fields);
+        self.put_tagged_fields(&fields);
     }
 
-    fn aborted(&mut self, aborted: Option<u32>) {
-        match aborted {
-            Some(count) => self.count(count as usize),
-            None if self.is_flexible => self.varint(0),
+    fn put_aborted_transactions(&mut self, aborted_transactions: Option<u32>) {
+        match aborted_transactions {
+            Some(count) => self.put_length(count as usize),
+            None if self.is_flexible => self.put_varint(0),
             None => self.put(&(-1_i32).to_be_bytes()),
         }
-        for _ in 0..aborted.unwrap_or(0) {
+        for _ in 0..aborted_transactions.unwrap_or(0) {
             self.put(&[0; 16]);
-            self.tags(&[]);
+            self.put_tagged_fields(&[]);
         }
     }
 }

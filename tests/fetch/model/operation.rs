@@ -1,9 +1,9 @@
-//! Random operations of fetchers and the broker. A `*Plan` describes a value relative to the
+//! Random operations of fetchers and the broker. A `*Spec` describes a value relative to the
 //! cache's state, such as "the expected epoch", and the driver resolves it.
 
 use crate::model::read_result::ReadResult;
-use crate::model::reference::{Limits, Setup};
-use crate::model::topic_set::{NO_TOPICS, NameMap};
+use crate::model::reference::{CacheParams, Limits};
+use crate::model::topic_set::{NO_TOPICS, TopicNamesById};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::fetch::{Change, FetchParams};
 use proptest::collection::vec;
@@ -13,7 +13,7 @@ use proptest::sample::select;
 
 /// The session id of a request.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum SessionPlan {
+pub(crate) enum SessionIdSpec {
     /// No session.
     Zero,
     /// The id of a session in the cache.
@@ -26,19 +26,19 @@ pub(crate) enum SessionPlan {
 
 /// The session epoch of a request.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum EpochPlan {
+pub(crate) enum EpochSpec {
     /// The epoch that the session expects.
     Expected,
     Final,
     Initial,
     /// The expected epoch plus this difference.
-    Off(i32),
+    Relative(i32),
     Arbitrary(i32),
 }
 
 /// The API version of a request.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum VersionPlan {
+pub(crate) enum VersionSpec {
     /// A version that uses topic ids if and only if the session does.
     Matching(u8),
     Any(i16),
@@ -46,26 +46,26 @@ pub(crate) enum VersionPlan {
 
 /// The index of a topic name, the index of a topic id, and a partition. The request version decides
 /// whether the name or the id is used.
-pub(crate) type KeyPlan = (u8, u8, i32);
+pub(crate) type KeySpec = (u8, u8, i32);
 
 /// A request.
 #[derive(Clone, Debug)]
-pub(crate) struct RequestPlan {
-    pub(crate) session: SessionPlan,
-    pub(crate) epoch: EpochPlan,
-    pub(crate) version: VersionPlan,
+pub(crate) struct RequestSpec {
+    pub(crate) session: SessionIdSpec,
+    pub(crate) epoch: EpochSpec,
+    pub(crate) version: VersionSpec,
     pub(crate) is_follower: bool,
     pub(crate) read_committed: bool,
     pub(crate) host_profile: u64,
     pub(crate) principal: u64,
-    pub(crate) requested: Vec<(KeyPlan, FetchParams)>,
-    pub(crate) forgotten: Vec<KeyPlan>,
-    pub(crate) names: NameMap,
+    pub(crate) requested: Vec<(KeySpec, FetchParams)>,
+    pub(crate) forgotten: Vec<KeySpec>,
+    pub(crate) names: TopicNamesById,
 }
 
 /// The read results that the broker passes to `finish`, and their order.
 #[derive(Clone, Debug)]
-pub(crate) struct ReadsPlan {
+pub(crate) struct ReadsSpec {
     /// The read results, assigned to the partitions round-robin.
     pub(crate) read_results: Vec<ReadResult>,
     /// A bit for each partition that is left out.
@@ -74,23 +74,23 @@ pub(crate) struct ReadsPlan {
     pub(crate) errors_last: bool,
     pub(crate) is_reversed: bool,
     /// The first read is passed in twice.
-    pub(crate) is_repeated: bool,
+    pub(crate) duplicates_first_read: bool,
 }
 
 /// One step of a test.
 #[derive(Clone, Debug)]
 pub(crate) enum Operation {
-    Begin(RequestPlan),
-    /// Visits an open context again.
+    Begin(RequestSpec),
+    /// Lists again the partitions that an unfinished fetch has to read.
     Visit(u8),
-    Finish(u8, ReadsPlan),
+    Finish(u8, ReadsSpec),
     Throttle(u8, i32),
     Drop(u8),
     /// A request that is finished at once.
-    Fetch(RequestPlan, ReadsPlan),
+    Fetch(RequestSpec, ReadsSpec),
     /// Sets a live session's epoch to `i32::MAX` minus the second field, shortly before it wraps.
-    NearWrap(u8, i32),
-    Mark(KeyPlan, Change),
+    SetEpochNearWrap(u8, i32),
+    Mark(KeySpec, Change),
     MarkAll,
 }
 
@@ -102,10 +102,10 @@ pub(crate) fn operations(length: usize) -> impl Strategy<Value = Vec<TimedOperat
 }
 
 pub(crate) fn timed_operation() -> impl Strategy<Value = TimedOperation> {
-    (clock(), operation())
+    (clock_step_ms(), operation())
 }
 
-fn clock() -> impl Strategy<Value = i64> {
+fn clock_step_ms() -> impl Strategy<Value = i64> {
     prop_oneof![
         80 => Just(0),
         80 => 1..60_i64,
@@ -122,10 +122,12 @@ fn operation() -> impl Strategy<Value = Operation> {
         4 => request().prop_map(Operation::Begin),
         12 => (request(), reads()).prop_map(|(request, reads)| Operation::Fetch(request, reads)),
         1 => any::<u8>().prop_map(Operation::Visit),
-        5 => (any::<u8>(), reads()).prop_map(|(at, reads)| Operation::Finish(at, reads)),
-        1 => (any::<u8>(), 1..500_i32).prop_map(|(at, ms)| Operation::Throttle(at, ms)),
+        5 => (any::<u8>(), reads()).prop_map(|(index, reads)| Operation::Finish(index, reads)),
+        1 => (any::<u8>(), 1..500_i32).prop_map(|(index, ms)| Operation::Throttle(index, ms)),
         1 => any::<u8>().prop_map(Operation::Drop),
-        1 => (any::<u8>(), 0..3_i32).prop_map(|(at, off)| Operation::NearWrap(at, off)),
+        1 => (any::<u8>(), 0..3_i32).prop_map(|(index, distance)| {
+            Operation::SetEpochNearWrap(index, distance)
+        }),
         2 => (key(), change()).prop_map(|(key, change)| Operation::Mark(key, change)),
         1 => Just(Operation::MarkAll),
     ]
@@ -143,24 +145,24 @@ fn change() -> impl Strategy<Value = Change> {
     ])
 }
 
-fn request() -> impl Strategy<Value = RequestPlan> {
+fn request() -> impl Strategy<Value = RequestSpec> {
     let session = prop_oneof![
-        4 => Just(SessionPlan::Zero),
-        9 => any::<u8>().prop_map(SessionPlan::Live),
-        1 => any::<u8>().prop_map(SessionPlan::Issued),
+        4 => Just(SessionIdSpec::Zero),
+        9 => any::<u8>().prop_map(SessionIdSpec::Live),
+        1 => any::<u8>().prop_map(SessionIdSpec::Issued),
         1 => select(&[-1, i32::MIN, i32::MAX, i32::MAX - 7, 268_435_455, 1, 2, 3])
-            .prop_map(SessionPlan::Arbitrary),
+            .prop_map(SessionIdSpec::Arbitrary),
     ];
     let epoch = prop_oneof![
-        10 => Just(EpochPlan::Expected),
-        5 => Just(EpochPlan::Initial),
-        1 => Just(EpochPlan::Final),
-        1 => (-1..=1_i32).prop_map(EpochPlan::Off),
-        1 => select(&[-2, i32::MIN, i32::MAX, 1]).prop_map(EpochPlan::Arbitrary),
+        10 => Just(EpochSpec::Expected),
+        5 => Just(EpochSpec::Initial),
+        1 => Just(EpochSpec::Final),
+        1 => (-1..=1_i32).prop_map(EpochSpec::Relative),
+        1 => select(&[-2, i32::MIN, i32::MAX, 1]).prop_map(EpochSpec::Arbitrary),
     ];
     let version = prop_oneof![
-        6 => any::<u8>().prop_map(VersionPlan::Matching),
-        1 => (4..=18_i16).prop_map(VersionPlan::Any),
+        6 => any::<u8>().prop_map(VersionSpec::Matching),
+        1 => (4..=18_i16).prop_map(VersionSpec::Any),
     ];
     let identity = (any::<bool>(), prop::bool::weighted(0.1), 0..2_u64, 0..3_u64);
     let lists = (
@@ -179,7 +181,7 @@ fn request() -> impl Strategy<Value = RequestPlan> {
         |(session, epoch, version, identity, lists)| {
             let (is_follower, read_committed, host_profile, principal) = identity;
             let (requested, forgotten, names) = lists;
-            RequestPlan {
+            RequestSpec {
                 session,
                 epoch,
                 version,
@@ -196,12 +198,12 @@ fn request() -> impl Strategy<Value = RequestPlan> {
 }
 
 /// A key of one of a few topics, so that keys collide.
-fn key() -> impl Strategy<Value = KeyPlan> {
+fn key() -> impl Strategy<Value = KeySpec> {
     (0..3_u8, 0..4_u8, partition())
 }
 
 /// A key of any topic, for lists that fill or empty a session.
-fn any_key() -> impl Strategy<Value = KeyPlan> {
+fn any_key() -> impl Strategy<Value = KeySpec> {
     (0..12_u8, 0..13_u8, partition())
 }
 
@@ -209,7 +211,7 @@ fn partition() -> impl Strategy<Value = i32> {
     prop_oneof![8 => 0..3_i32, 1 => Just(64), 1 => select(&[-1, i32::MIN, i32::MAX])]
 }
 
-fn names() -> impl Strategy<Value = NameMap> {
+fn names() -> impl Strategy<Value = TopicNamesById> {
     prop_oneof![
         4 => Just(core::array::from_fn(|id| u8::try_from(id).ok())),
         1 => Just(NO_TOPICS),
@@ -233,12 +235,12 @@ fn params() -> impl Strategy<Value = FetchParams> {
     )
 }
 
-fn reads() -> impl Strategy<Value = ReadsPlan> {
+fn reads() -> impl Strategy<Value = ReadsSpec> {
     let omitted = prop_oneof![4 => Just(0), 1 => any::<u16>()];
     let flags = (any::<bool>(), prop::bool::weighted(0.1), prop::bool::weighted(0.05));
     (vec(read_result(), 1..6), omitted, flags).prop_map(|(read_results, omitted, flags)| {
-        let (errors_last, is_reversed, is_repeated) = flags;
-        ReadsPlan { read_results, omitted, errors_last, is_reversed, is_repeated }
+        let (errors_last, is_reversed, duplicates_first_read) = flags;
+        ReadsSpec { read_results, omitted, errors_last, is_reversed, duplicates_first_read }
     })
 }
 
@@ -255,30 +257,31 @@ fn read_result() -> impl Strategy<Value = ReadResult> {
         ..ReadResult::ok(high_watermark, log_start)
     });
     let records = prop_oneof![4 => Just(0_u32), 2 => 1..100_u32, 1 => 100..300_u32];
-    let plain = (-1..3_i64, -1..2_i64, records).prop_map(|(high_watermark, log_start, records)| {
-        ReadResult { records, ..ReadResult::ok(high_watermark, log_start) }
-    });
-    let more = || prop::bool::weighted(0.1);
+    let successful =
+        (-1..3_i64, -1..2_i64, records).prop_map(|(high_watermark, log_start, records)| {
+            ReadResult { records, ..ReadResult::ok(high_watermark, log_start) }
+        });
+    let rarely_true = || prop::bool::weighted(0.1);
     let extras = (
-        more(),
-        more(),
-        more(),
-        more(),
+        rarely_true(),
+        rarely_true(),
+        rarely_true(),
+        rarely_true(),
         option::weighted(0.3, prop_oneof![0..3_u32, Just(130_u32)]),
     );
-    let base = prop_oneof![8 => plain, 2 => error, 1 => tiered];
+    let base = prop_oneof![8 => successful, 2 => error, 1 => tiered];
     (base, extras).prop_map(|(base, extras)| ReadResult {
         has_preferred_replica: extras.0,
         has_diverging_epoch: extras.1,
         has_current_leader: extras.2,
         has_snapshot_id: extras.3,
-        aborted: extras.4,
+        aborted_transactions: extras.4,
         ..base
     })
 }
 
 /// A cache config that is small enough for the cache to fill up.
-pub(crate) fn setup() -> impl Strategy<Value = Setup> {
+pub(crate) fn cache_params() -> impl Strategy<Value = CacheParams> {
     let shards = prop_oneof![4 => Just(1_u32), 2 => Just(2), 1 => Just(8)];
     let first_shard = prop_oneof![3 => Just(0), 1 => Just(i32::MAX), 1 => Just(i32::MIN + 1)];
     let session_partitions = prop_oneof![6 => Just(1000_u32), 1 => 1..5_u32];
@@ -286,7 +289,7 @@ pub(crate) fn setup() -> impl Strategy<Value = Setup> {
     let principal_sessions = prop_oneof![6 => Just(u32::MAX), 1 => 0..3_u32];
     let limits = (session_partitions, cached_partitions, principal_sessions);
     (shards, prop_oneof![1 => Just(0_u32), 9 => 1..4_u32, 1 => Just(8)], first_shard, limits)
-        .prop_map(|(shards, slots, first_shard, limits)| Setup {
+        .prop_map(|(shards, slots, first_shard, limits)| CacheParams {
             shards,
             // The slot count is not always a multiple of the shard count.
             slots: slots * shards + slots % shards,

@@ -14,7 +14,7 @@ pub(crate) struct ReadResult {
     pub(crate) has_diverging_epoch: bool,
     pub(crate) has_current_leader: bool,
     pub(crate) has_snapshot_id: bool,
-    pub(crate) aborted: Option<u32>,
+    pub(crate) aborted_transactions: Option<u32>,
 }
 
 impl ReadResult {
@@ -29,7 +29,7 @@ impl ReadResult {
             has_diverging_epoch: false,
             has_current_leader: false,
             has_snapshot_id: false,
-            aborted: None,
+            aborted_transactions: None,
         }
     }
 
@@ -39,7 +39,7 @@ impl ReadResult {
     }
 
     /// Whether every response includes this result, whatever was reported before.
-    pub(crate) fn is_repeated(&self) -> bool {
+    pub(crate) fn is_always_included(&self) -> bool {
         self.records > 0
             || self.error != ErrorCode::None
             || self.has_preferred_replica
@@ -63,7 +63,7 @@ impl ReadResult {
         if self.has_snapshot_id {
             read = read.with_snapshot_id();
         }
-        if let Some(count) = self.aborted {
+        if let Some(count) = self.aborted_transactions {
             read = read.with_aborted_transactions(count);
         }
         read

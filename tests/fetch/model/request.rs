@@ -1,6 +1,6 @@
 //! An owned fetch request.
 
-use crate::model::topic_set::{NameMap, look_up};
+use crate::model::topic_set::{TopicNamesById, resolve_topic_name};
 use kafka_coordination::fetch::{
     FetchCache, FetchContext, FetchMetadata, FetchParams, FetchRequest, FetcherKind,
     ForgottenTopic, PartitionRequest, Profile, RequestTopic,
@@ -10,13 +10,13 @@ use kafka_coordination::{Monotonic, TopicId};
 
 /// A partition in a request. The version decides whether the topic id or the name identifies it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Key {
+pub(crate) struct PartitionKey {
     pub(crate) id: TopicId,
     pub(crate) name: String,
     pub(crate) partition: i32,
 }
 
-impl Key {
+impl PartitionKey {
     /// Whether both keys identify the same partition, by topic id or by topic name.
     pub(crate) fn is_same(&self, other: &Self, uses_topic_ids: bool) -> bool {
         let is_same_topic =
@@ -33,9 +33,9 @@ pub(crate) struct Request {
     pub(crate) fetcher: FetcherKind,
     pub(crate) profile: Profile,
     pub(crate) principal: u64,
-    pub(crate) requested: Vec<(Key, FetchParams)>,
-    pub(crate) forgotten: Vec<Key>,
-    pub(crate) names: NameMap,
+    pub(crate) requested: Vec<(PartitionKey, FetchParams)>,
+    pub(crate) forgotten: Vec<PartitionKey>,
+    pub(crate) names: TopicNamesById,
 }
 
 impl Request {
@@ -45,7 +45,7 @@ impl Request {
 
     /// Passes the request to a cache. Adjacent partitions of a topic are grouped, as on the wire.
     pub(crate) fn begin(&self, cache: &mut FetchCache, now: Monotonic) -> FetchContext {
-        self.begin_with(cache, &|id| look_up(self.names, id), now)
+        self.begin_with(cache, &|id| resolve_topic_name(self.names, id), now)
     }
 
     /// Like `begin`, but resolves topic ids with `names`.
@@ -55,12 +55,13 @@ impl Request {
         names: &impl TopicNames,
         now: Monotonic,
     ) -> FetchContext {
-        let partition = |(key, params): &(Key, FetchParams)| PartitionRequest {
+        let partition = |(key, params): &(PartitionKey, FetchParams)| PartitionRequest {
             partition: key.partition,
             params: *params,
         };
-        let is_same_topic =
-            |left: &Key, right: &Key| left.id == right.id && left.name == right.name;
+        let is_same_topic = |left: &PartitionKey, right: &PartitionKey| {
+            left.id == right.id && left.name == right.name
+        };
         let runs = || self.requested.chunk_by(|left, right| is_same_topic(&left.0, &right.0));
         let lists: Vec<Vec<_>> = runs().map(|run| run.iter().map(partition).collect()).collect();
         let topics: Vec<_> = runs()

@@ -3,32 +3,32 @@
 use kafka_coordination::{TopicId, TopicName};
 
 /// The number of topic names.
-pub(crate) const NAMES: usize = 12;
+pub(crate) const NAME_COUNT: usize = 12;
 
 /// The number of topic ids. Index 0 is the zero id, which is never in the metadata.
-pub(crate) const IDS: usize = 13;
+pub(crate) const ID_COUNT: usize = 13;
 
-const NAME_STRINGS: [&str; NAMES] =
+const NAME_STRINGS: [&str; NAME_COUNT] =
     ["a", "orders", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k"];
 
 /// Returns the topic name with this index.
 pub(crate) fn name(topic_index: u8) -> &'static str {
-    NAME_STRINGS[usize::from(topic_index) % NAMES]
+    NAME_STRINGS[usize::from(topic_index) % NAME_COUNT]
 }
 
 /// Returns the topic id with this index.
 pub(crate) fn id(topic_index: u8) -> TopicId {
-    TopicId::from_u128(u128::from(topic_index) % IDS as u128)
+    TopicId::from_u128(u128::from(topic_index) % ID_COUNT as u128)
 }
 
 /// The metadata: for each topic id except the zero id, the index of its topic name.
-pub(crate) type NameMap = [Option<u8>; IDS - 1];
+pub(crate) type TopicNamesById = [Option<u8>; ID_COUNT - 1];
 
 /// Metadata without topics.
-pub(crate) const NO_TOPICS: NameMap = [None; IDS - 1];
+pub(crate) const NO_TOPICS: TopicNamesById = [None; ID_COUNT - 1];
 
 /// Resolves a topic id to its name.
-pub(crate) fn look_up(names: NameMap, id: TopicId) -> Option<TopicName> {
+pub(crate) fn resolve_topic_name(names: TopicNamesById, id: TopicId) -> Option<TopicName> {
     let index = usize::try_from(id.as_u128()).ok()?.checked_sub(1)?;
     names.get(index).copied().flatten().map(|topic_index| TopicName::from(name(topic_index)))
 }

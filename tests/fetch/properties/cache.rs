@@ -1,9 +1,9 @@
-//! Invariants 1 to 7: the cache and its eviction.
+//! Invariants FS-1 to FS-7, on the session cache and its eviction. The parent module lists them.
 
-use super::{after_each_step, created};
-use crate::model::differential::Differential;
+use super::{after_each_step, created_session_id};
+use crate::model::differential::ModelChecker;
 use crate::model::driver::StepOutcome;
-use crate::model::operation::{operations, setup};
+use crate::model::operation::{cache_params, operations};
 use crate::model::request::Request;
 use crate::seed::cases;
 use kafka_coordination::fetch::{
@@ -41,21 +41,21 @@ proptest! {
     /// that the cache evicts the same sessions.
     #[test]
     fn fs_01_each_session_is_in_the_right_eviction_maps_of_the_model(
-        setup in setup(),
+        cache_params in cache_params(),
         operations in operations(60),
     ) {
-        let mut differential = Differential::new(&setup);
-        crate::model::driver::run(&setup, ChangeTracking::Off, &operations, |_, step| {
-            differential.replay(step)?;
-            let model = &differential.model;
+        let mut checker = ModelChecker::new(&cache_params);
+        crate::model::driver::run(&cache_params, ChangeTracking::Off, &operations, |_, step| {
+            checker.replay(step)?;
+            let model = &checker.model;
             for (shard_index, shard) in model.shards.iter().enumerate() {
-                let (first, end) = model.ids(shard_index);
+                let (first, end) = model.session_id_range(shard_index);
                 let sessions = &step.after.state.sessions;
-                let of_shard = || sessions.iter().filter(|it| (first..end).contains(&it.id));
-                let ids: BTreeSet<i32> = of_shard().map(|it| it.id).collect();
-                prop_assert!(ids.len() <= (setup.slots / setup.shards) as usize);
+                let shard_sessions = || sessions.iter().filter(|it| (first..end).contains(&it.id));
+                let ids: BTreeSet<i32> = shard_sessions().map(|it| it.id).collect();
+                prop_assert!(ids.len() <= (cache_params.slots / cache_params.shards) as usize);
                 prop_assert_eq!(shard.eviction_maps.last_used.len(), ids.len());
-                let size: usize = of_shard().map(|it| it.partitions.len()).sum();
+                let size: usize = shard_sessions().map(|it| it.partitions.len()).sum();
                 prop_assert_eq!(shard.partitions, size as i64);
                 let maps = &shard.eviction_maps;
                 prop_assert!(maps.evictable_by_all.is_subset(&maps.evictable_by_privileged));
@@ -70,16 +70,16 @@ proptest! {
 
     #[test]
     fn fs_02_the_eviction_keys_of_the_model_match_the_cached_sessions(
-        setup in setup(),
+        cache_params in cache_params(),
         operations in operations(60),
     ) {
-        let mut differential = Differential::new(&setup);
-        crate::model::driver::run(&setup, ChangeTracking::Off, &operations, |_, step| {
-            differential.replay(step)?;
-            for shard in &differential.model.shards {
-                for &(used, id) in &shard.eviction_maps.last_used {
+        let mut checker = ModelChecker::new(&cache_params);
+        crate::model::driver::run(&cache_params, ChangeTracking::Off, &operations, |_, step| {
+            checker.replay(step)?;
+            for shard in &checker.model.shards {
+                for &(last_used_ms, id) in &shard.eviction_maps.last_used {
                     let session = step.after.session(id).unwrap();
-                    prop_assert_eq!(session.last_used.as_millis(), used);
+                    prop_assert_eq!(session.last_used.as_millis(), last_used_ms);
                 }
                 for &(is_privileged, size, id) in &shard.eviction_maps.evictable_by_privileged {
                     let session = step.after.session(id).unwrap();
@@ -122,7 +122,7 @@ fn fs_04_every_live_id_is_found_and_no_two_are_equal() {
                 let context = request.begin(&mut driver.cache, step.now);
                 prop_assert_eq!(context.error(), ErrorCode::InvalidFetchSessionEpoch);
             }
-            if let Some(id) = created(step) {
+            if let Some(id) = created_session_id(step) {
                 let sessions = step.before.state.sessions.iter();
                 prop_assert!(sessions.map(|it| it.id).all(|other| other != id));
             }
@@ -135,14 +135,14 @@ fn fs_04_every_live_id_is_found_and_no_two_are_equal() {
 fn fs_05_a_consumer_never_evicts_a_follower_that_is_not_stale() {
     after_each_step(|| {
         |_, step| {
-            let Some(id) = created(step) else { return Ok(()) };
+            let Some(id) = created_session_id(step) else { return Ok(()) };
             let session = step.after.session(id).unwrap();
             if session.fetcher == FetcherKind::Consumer {
                 for victim in &step.before.state.sessions {
-                    let is_gone = step.after.session(victim.id).is_none();
+                    let is_removed = step.after.session(victim.id).is_none();
                     let is_protected =
                         victim.fetcher == FetcherKind::Follower && !is_stale(victim, step.now);
-                    prop_assert!(!(is_gone && is_protected), "{}", victim.id);
+                    prop_assert!(!(is_removed && is_protected), "{}", victim.id);
                 }
             }
             Ok(())
@@ -151,11 +151,11 @@ fn fs_05_a_consumer_never_evicts_a_follower_that_is_not_stale() {
 }
 
 #[test]
-fn fs_06_a_creation_evicts_at_most_one_session_and_a_refused_creation_none() {
+fn fs_06_a_creation_evicts_at_most_one_session_and_a_rejected_creation_none() {
     after_each_step(|| {
         |_, step| {
             let StepOutcome::Finished(finished) = &step.outcome else { return Ok(()) };
-            let gone: Vec<i32> = step
+            let removed: Vec<i32> = step
                 .before
                 .state
                 .sessions
@@ -164,7 +164,7 @@ fn fs_06_a_creation_evicts_at_most_one_session_and_a_refused_creation_none() {
                 .filter(|&id| step.after.session(id).is_none())
                 .collect();
             let evicted = finished.response.evicted.map(|it| it.session_id);
-            prop_assert_eq!(gone, Vec::from_iter(evicted));
+            prop_assert_eq!(removed, Vec::from_iter(evicted));
             if finished.response.session_id == 0 {
                 prop_assert_eq!(evicted, None);
             }
@@ -184,11 +184,11 @@ fn fs_07_evictions_are_the_creations_that_removed_a_session() {
             let counted = step.after.stats.evictions() - step.before.stats.evictions();
             prop_assert_eq!(counted, evicted);
             if let StepOutcome::Begun(begun) = &step.outcome {
-                let gone = step.before.stats.sessions - step.after.stats.sessions;
+                let removed = step.before.stats.sessions - step.after.stats.sessions;
                 let closed = step.after.stats.closed - step.before.stats.closed;
-                let over = step.after.stats.over_limit - step.before.stats.over_limit;
-                prop_assert_eq!(gone, closed + over, "{:?}", begun.kind);
-                prop_assert!(begun.kind != ContextKind::Error || gone == 0);
+                let over_limit = step.after.stats.over_limit - step.before.stats.over_limit;
+                prop_assert_eq!(removed, closed + over_limit, "{:?}", begun.kind);
+                prop_assert!(begun.kind != ContextKind::Error || removed == 0);
             }
             Ok(())
         }

@@ -1,8 +1,8 @@
 //! The cache and its reference model agree after each step.
 
-use crate::model::differential::{counts_of, run_and_compare};
+use crate::model::differential::{counters_of, run_and_compare};
 use crate::model::driver::run;
-use crate::model::operation::{operations, setup};
+use crate::model::operation::{cache_params, operations};
 use crate::seed::cases;
 use kafka_coordination::fetch::{CacheStats, ChangeTracking};
 use proptest::prelude::*;
@@ -13,8 +13,11 @@ proptest! {
     #![proptest_config(cases(120))]
 
     #[test]
-    fn a_cache_matches_the_reference_model(setup in setup(), operations in operations(60)) {
-        run_and_compare(&setup, &operations)?;
+    fn a_cache_matches_the_reference_model(
+        cache_params in cache_params(),
+        operations in operations(60),
+    ) {
+        run_and_compare(&cache_params, &operations)?;
     }
 }
 
@@ -23,22 +26,22 @@ proptest! {
 fn the_operations_reach_every_outcome() {
     const RUNS: usize = 1000;
     let mut runner = TestRunner::deterministic();
-    let mut most = [0; 10];
+    let mut max_counts = [0; 10];
     for _ in 0..RUNS {
-        let lists = (setup(), operations(60)).new_tree(&mut runner);
-        let (setup, operations) = lists.unwrap().current();
-        let mut last = CacheStats::default();
-        run(&setup, ChangeTracking::Off, &operations, |driver, _| {
-            last = driver.cache.stats();
+        let input = (cache_params(), operations(60)).new_tree(&mut runner);
+        let (cache_params, operations) = input.unwrap().current();
+        let mut final_stats = CacheStats::default();
+        run(&cache_params, ChangeTracking::Off, &operations, |driver, _| {
+            final_stats = driver.cache.stats();
             Ok(())
         })
         .unwrap();
-        for (most, count) in most.iter_mut().zip(counts_of(&last).all()) {
-            *most = count.max(*most);
+        for (max_counts, count) in max_counts.iter_mut().zip(counters_of(&final_stats).all()) {
+            *max_counts = count.max(*max_counts);
         }
-        if most.iter().all(|&most| most > 0) {
+        if max_counts.iter().all(|&max_counts| max_counts > 0) {
             return;
         }
     }
-    panic!("the most of each count in {RUNS} lists: {most:?}");
+    panic!("the maximum of each counter in {RUNS} runs: {max_counts:?}");
 }

@@ -1,16 +1,16 @@
 //! The invariants of fetch sessions, over random operations. A test's name starts with the id of
 //! its invariant. The tests check what the cache returns and exports, except for FS-1 and FS-2: the
-//! cache's eviction orders are private, so these two check the model's orders against the cache's
-//! sessions.
+//! cache's sorted eviction maps are private, so these two check the model's maps against the
+//! cache's sessions.
 //!
-//! - **FS-1** A shard has at most as many sessions as slots. While it maintains the eviction
-//!   orders, each session is in the order by last use and in the priority orders that apply to it.
-//!   The cached partition count is the sum of the session sizes.
+//! - **FS-1** A shard has at most as many sessions as slots. While it maintains the eviction maps,
+//!   each session is in the map by last use and in the priority maps that apply to it. The cached
+//!   partition count is the sum of the session sizes.
 //! - **FS-2** The eviction keys of a session match the session's current state.
 //! - **FS-3** A session's cached size is the number of its partitions when it was last used.
 //! - **FS-4** Every live id is in its shard's range, is found, and is unique and positive.
 //! - **FS-5** A consumer's session never evicts a follower's session that is not stale.
-//! - **FS-6** Creating a session removes at most one other; a refused creation removes none.
+//! - **FS-6** Creating a session removes at most one other; a rejected creation removes none.
 //! - **FS-7** The eviction count is the number of creations that removed a session. Closing a
 //!   session is not an eviction.
 //! - **FS-8** No session is empty after it has accepted a request; epochs are 1 to 2147483647.
@@ -34,8 +34,8 @@
 //! - **FS-22** Applying all responses in order gives the state that a sessionless fetcher sees.
 //! - **FS-23** From any state, two round trips without loss re-establish a session.
 //! - **FS-24** The session epoch wraps from 2147483647 to 1.
-//! - **FS-25** Visiting only the marked partitions gives the same responses and sessions as
-//!   visiting all partitions.
+//! - **FS-25** Reading only the partitions that are marked as changed gives the same responses and
+//!   sessions as reading all partitions.
 
 mod cache;
 mod end_to_end;
@@ -44,7 +44,7 @@ mod responses;
 mod sessions;
 
 use crate::model::driver::{Driver, Step, StepOutcome};
-use crate::model::operation::{operations, setup};
+use crate::model::operation::{cache_params, operations};
 use crate::seed::cases;
 use kafka_coordination::fetch::ChangeTracking;
 use proptest::test_runner::{TestCaseResult, TestRunner};
@@ -58,9 +58,9 @@ where
     C: FnMut(&mut Driver, &Step) -> TestCaseResult,
 {
     let mut runner = TestRunner::new(cases(CASES));
-    let input = (setup(), operations(60));
-    let result = runner.run(&input, |(setup, operations)| {
-        crate::model::driver::run(&setup, ChangeTracking::Off, &operations, check())
+    let input = (cache_params(), operations(60));
+    let result = runner.run(&input, |(cache_params, operations)| {
+        crate::model::driver::run(&cache_params, ChangeTracking::Off, &operations, check())
     });
     if let Err(error) = result {
         panic!("{error}\n{runner}");
@@ -68,7 +68,7 @@ where
 }
 
 /// The session that a step created.
-fn created(step: &Step) -> Option<i32> {
+fn created_session_id(step: &Step) -> Option<i32> {
     match &step.outcome {
         StepOutcome::Finished(finished) => {
             let id = finished.response.session_id;

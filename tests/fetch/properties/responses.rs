@@ -1,11 +1,12 @@
-//! Invariants 14 to 20: the contents of a response, and its effect on the session.
+//! Invariants FS-14 to FS-20, on the contents of a response and its effect on the session. The
+//! parent module lists them.
 
-use super::{after_each_step, created};
+use super::{after_each_step, created_session_id};
 use crate::model::differential::keys;
-use crate::model::driver::{Driver, Finished, Step, StepOutcome, visit};
+use crate::model::driver::{Driver, FinishCall, Step, StepOutcome, visit};
 use crate::model::encoding::{ResponsePartition, encode};
 use crate::model::read_result::ReadResult;
-use crate::model::request::{Key, Request};
+use crate::model::request::{PartitionKey, Request};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::fetch::{
     CacheConfig, ContextKind, FetchCache, FetchMetadata, PartitionRead, Reported, SessionState,
@@ -16,28 +17,28 @@ use std::collections::BTreeMap;
 
 /// Returns the finished fetch and its session, if the step generated a successful response for a
 /// session that is still cached.
-fn session_response(step: &Step) -> Option<(&Finished, &SessionState)> {
+fn session_response(step: &Step) -> Option<(&FinishCall, &SessionState)> {
     let StepOutcome::Finished(finished) = &step.outcome else { return None };
     let session = step.after.session(finished.response.session_id)?;
-    let is_of_session = match finished.kind {
+    let belongs_to_session = match finished.kind {
         ContextKind::Incremental => finished.response.error == ErrorCode::None,
-        ContextKind::Full => created(step).is_some(),
+        ContextKind::Full => created_session_id(step).is_some(),
         _ => false,
     };
-    is_of_session.then_some((finished, session))
+    belongs_to_session.then_some((finished, session))
 }
 
-fn reported(session: &SessionState, key: &Key) -> Option<Reported> {
-    let at = keys(session).iter().position(|it| it.is_same(key, session.uses_topic_ids))?;
-    Some(session.partitions[at].reported)
+fn reported(session: &SessionState, key: &PartitionKey) -> Option<Reported> {
+    let index = keys(session).iter().position(|it| it.is_same(key, session.uses_topic_ids))?;
+    Some(session.partitions[index].reported)
 }
 
 /// Whether no partition was passed in twice.
-fn has_no_duplicates(finished: &Finished) -> bool {
-    let by_id = finished.uses_topic_ids;
-    finished.read_results.iter().enumerate().all(|(at, (key, _))| {
-        let earlier = &finished.read_results[..at];
-        !earlier.iter().any(|(other, _)| other.is_same(key, by_id))
+fn has_no_duplicates(finished: &FinishCall) -> bool {
+    let uses_topic_ids = finished.uses_topic_ids;
+    finished.read_results.iter().enumerate().all(|(index, (key, _))| {
+        let earlier = &finished.read_results[..index];
+        !earlier.iter().any(|(other, _)| other.is_same(key, uses_topic_ids))
     })
 }
 
@@ -63,7 +64,7 @@ fn fs_14_response_size_matches_the_encoded_response_and_changes_nothing() {
             if has_no_duplicates(finished) {
                 prop_assert_eq!(finished.sizes, [4 + encoded.len() as u64; 2]);
             }
-            prop_assert!(!finished.sizing_changed);
+            prop_assert!(!finished.sizing_changed_state);
             Ok(())
         }
     });
@@ -75,7 +76,7 @@ fn fs_14_response_size_matches_the_encoded_response_and_changes_nothing() {
 fn read_again(
     driver: &mut Driver,
     step: &Step,
-    second_read: impl Fn(&Finished, &ReadResult) -> Option<(ReadResult, bool)>,
+    second_read: impl Fn(&FinishCall, &ReadResult) -> Option<(ReadResult, bool)>,
 ) -> TestCaseResult {
     let Some((finished, session)) = session_response(step) else { return Ok(()) };
     if session.partitions.is_empty() {
@@ -119,7 +120,7 @@ fn fs_15_unchanged_reads_are_included_only_with_records_errors_or_redirects() {
     after_each_step(|| {
         |driver, step| {
             read_again(driver, step, |_, read_result| {
-                Some((*read_result, read_result.is_repeated()))
+                Some((*read_result, read_result.is_always_included()))
             })
         }
     });
@@ -130,7 +131,7 @@ fn fs_16_a_response_includes_reads_unchanged_and_in_their_order() {
     after_each_step(|| {
         |_, step| {
             if let StepOutcome::Finished(finished) = &step.outcome {
-                prop_assert!(finished.reads_kept);
+                prop_assert!(finished.reads_unchanged);
                 prop_assert_eq!(finished.included.len(), finished.read_results.len());
                 let is_error = finished.response.error != ErrorCode::None;
                 prop_assert!(!is_error || finished.included.iter().all(|included| !included));
@@ -152,7 +153,7 @@ fn fs_17_an_omitted_partition_has_nothing_unreported() {
                     continue;
                 }
                 prop_assert!(finished.kind == ContextKind::Incremental);
-                prop_assert!(!read_result.is_repeated());
+                prop_assert!(!read_result.is_always_included());
                 let expected = Reported {
                     high_watermark: read_result.high_watermark,
                     log_start_offset: read_result.log_start,
@@ -172,10 +173,10 @@ fn fs_18_the_first_read_after_an_error_is_included() {
         |driver, step| {
             read_again(driver, step, |finished, read_result| {
                 let high_watermark = read_result.high_watermark.max(0);
-                let is_sticky =
+                let must_be_included =
                     finished.kind == ContextKind::Incremental || read_result.high_watermark < 0;
                 let cleared = ReadResult::ok(high_watermark, read_result.log_start);
-                (read_result.error != ErrorCode::None).then_some((cleared, is_sticky))
+                (read_result.error != ErrorCode::None).then_some((cleared, must_be_included))
             })
         }
     });
@@ -187,12 +188,14 @@ fn fs_19_partitions_move_to_the_end_if_they_return_records() {
         |_, step| {
             let Some((finished, session)) = session_response(step) else { return Ok(()) };
             let Some(before) = step.before.session(session.id) else { return Ok(()) };
-            let by_id = session.uses_topic_ids;
+            let uses_topic_ids = session.uses_topic_ids;
             let mut expected = keys(before);
-            let has_records = |(_, read_result): &&(Key, ReadResult)| read_result.records > 0;
+            let has_records =
+                |(_, read_result): &&(PartitionKey, ReadResult)| read_result.records > 0;
             for (key, _) in finished.read_results.iter().filter(has_records) {
-                if let Some(at) = expected.iter().position(|it| it.is_same(key, by_id)) {
-                    let key = expected.remove(at);
+                if let Some(index) = expected.iter().position(|it| it.is_same(key, uses_topic_ids))
+                {
+                    let key = expected.remove(index);
                     expected.push(key);
                 }
             }

@@ -1,9 +1,10 @@
-//! Invariants 8 to 13 and 24: the effect of requests on a session.
+//! Invariants FS-8 to FS-13 and FS-24, on the effect of requests on a session. The parent module
+//! lists them.
 
 use super::after_each_step;
 use crate::model::differential::keys;
 use crate::model::driver::{CacheSnapshot, StepOutcome};
-use crate::model::request::Key;
+use crate::model::request::PartitionKey;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::fetch::{
     CacheConfig, ContextKind, FetchCache, FetchMetadata, FetchParams, FetchRequest, FetcherKind,
@@ -56,7 +57,12 @@ fn fs_10_a_rejected_request_changes_nothing() {
         |_, step| {
             let StepOutcome::Begun(begun) = &step.outcome else { return Ok(()) };
             if begun.kind == ContextKind::Error {
-                prop_assert!(matches!(begun.error.code(), 70 | 71 | 106));
+                prop_assert!(matches!(
+                    begun.error,
+                    ErrorCode::FetchSessionIdNotFound
+                        | ErrorCode::InvalidFetchSessionEpoch
+                        | ErrorCode::FetchSessionTopicIdError
+                ));
                 prop_assert_eq!(&step.before.state, &step.after.state);
             }
             Ok(())
@@ -75,19 +81,26 @@ fn fs_11_a_request_appends_new_partitions_removes_forgotten_ones_and_keeps_the_o
             else {
                 return Ok(());
             };
-            let by_id = before.uses_topic_ids;
-            let has = |list: &[Key], key: &Key| list.iter().any(|it| it.is_same(key, by_id));
+            let uses_topic_ids = before.uses_topic_ids;
+            let contains = |list: &[PartitionKey], key: &PartitionKey| {
+                list.iter().any(|it| it.is_same(key, uses_topic_ids))
+            };
             let mut expected = keys(before);
             for (key, _) in &begun.request.requested {
-                if !has(&expected, key) {
+                if !contains(&expected, key) {
                     expected.push(key.clone());
                 }
             }
-            expected.retain(|key| !has(&begun.request.forgotten, key));
+            expected.retain(|key| !contains(&begun.request.forgotten, key));
             let actual = keys(after);
             prop_assert_eq!(expected.len(), actual.len());
             for (expected, actual) in expected.iter().zip(&actual) {
-                prop_assert!(expected.is_same(actual, by_id), "{:?} {:?}", expected, actual);
+                prop_assert!(
+                    expected.is_same(actual, uses_topic_ids),
+                    "{:?} {:?}",
+                    expected,
+                    actual
+                );
             }
             Ok(())
         }
@@ -101,12 +114,13 @@ fn fs_12_a_resolved_topic_name_never_changes() {
             for after in &step.after.state.sessions {
                 let Some(before) = step.before.session(after.id) else { continue };
                 // One request cannot forget and re-add a partition: forgetting is applied last.
-                for (now, key) in after.partitions.iter().zip(keys(after)) {
+                for (partition, key) in after.partitions.iter().zip(keys(after)) {
                     let earlier = keys(before);
-                    let at = earlier.iter().position(|it| it.is_same(&key, after.uses_topic_ids));
-                    let Some(at) = at else { continue };
-                    let then = &before.partitions[at].topic;
-                    prop_assert!(then.is_none() || *then == now.topic);
+                    let index =
+                        earlier.iter().position(|it| it.is_same(&key, after.uses_topic_ids));
+                    let Some(index) = index else { continue };
+                    let previous_name = &before.partitions[index].topic;
+                    prop_assert!(previous_name.is_none() || *previous_name == partition.topic);
                 }
             }
             Ok(())

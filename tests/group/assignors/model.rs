@@ -1,4 +1,4 @@
-//! A reference model of Kafka's assignors, on plain lists and without optimizations.
+//! A reference model of Kafka's assignors, on `Vec`s and without optimizations.
 
 use kafka_coordination::group::assignor::Subscriptions;
 use std::collections::BTreeSet;
@@ -24,37 +24,37 @@ pub(super) fn owned_and_unassigned(group: &Group) -> (Vec<MemberPartitions>, Mem
 }
 
 pub(super) fn uniform(group: &Group) -> UniformResult {
-    let mut response = match group.subscriptions {
+    let mut result = match group.subscriptions {
         Subscriptions::Same => {
             UniformResult { assignments: homogeneous(group), has_converged: true }
         }
         Subscriptions::Mixed => heterogeneous(group),
     };
-    for assignment in &mut response.assignments {
+    for assignment in &mut result.assignments {
         assignment.sort_unstable();
     }
-    response
+    result
 }
 
 fn homogeneous(group: &Group) -> Vec<MemberPartitions> {
-    let (mut assignments, mut pool) = owned_and_unassigned(group);
+    let (mut assignments, mut unassigned) = owned_and_unassigned(group);
     let (partitions, members) = (group.all_partitions().len(), assignments.len().max(1));
-    let (min_quota, mut extra) = (partitions / members, partitions % members);
+    let (min_quota, mut extra_partitions) = (partitions / members, partitions % members);
     let mut capacities = Vec::new();
     for (index, assignment) in assignments.iter_mut().enumerate() {
-        let mut has_extra = extra > 0;
+        let mut has_extra = extra_partitions > 0;
         let mut capacity = min_quota + usize::from(has_extra);
-        pool.extend(assignment.split_off(capacity.min(assignment.len())));
+        unassigned.extend(assignment.split_off(capacity.min(assignment.len())));
         capacity -= assignment.len();
-        if capacity > 0 && has_extra && members - index > extra {
+        if capacity > 0 && has_extra && members - index > extra_partitions {
             capacity -= 1;
             has_extra = false;
         }
         capacities.push(capacity);
-        extra -= usize::from(has_extra);
+        extra_partitions -= usize::from(has_extra);
     }
     for (assignment, capacity) in assignments.iter_mut().zip(capacities) {
-        assignment.extend(pool.drain(..capacity));
+        assignment.extend(unassigned.drain(..capacity));
     }
     assignments
 }
@@ -64,8 +64,8 @@ fn heterogeneous(group: &Group) -> UniformResult {
     let key = |topic: u32| {
         let (spec, subscribers) = (group.topics[topic as usize], group.subscribers(topic).len());
         let ratio = f64::from(spec.partitions.unwrap()) / f64::from(subscribers as u32);
-        let (high, low) = Uuid::from(spec.id).as_u64_pair();
-        (-ratio, subscribers, high as i64, low as i64)
+        let (high_bits, low_bits) = Uuid::from(spec.id).as_u64_pair();
+        (-ratio, subscribers, high_bits as i64, low_bits as i64)
     };
     let mut topics = Vec::from_iter(group.subscribed());
     topics.sort_by(|&one, &other| key(one).partial_cmp(&key(other)).unwrap());
@@ -77,15 +77,15 @@ fn heterogeneous(group: &Group) -> UniformResult {
         }
     }
     topics.retain(|&topic| group.subscribers(topic).len() > 1);
-    let mut last = None;
+    let mut last_rebalanced_topic = None;
     for topic in topics.repeat(16) {
-        if last == Some(topic) {
+        if last_rebalanced_topic == Some(topic) {
             return UniformResult { assignments, has_converged: true };
         }
         let before = assignments.clone();
         balance(topic, subscribers_by_load(group, topic, &assignments), &mut assignments);
-        if assignments != before || last.is_none() {
-            last = Some(topic);
+        if assignments != before || last_rebalanced_topic.is_none() {
+            last_rebalanced_topic = Some(topic);
         }
     }
     UniformResult { assignments, has_converged: topics.is_empty() }
@@ -104,44 +104,49 @@ fn balance(topic: u32, mut by_load: Vec<usize>, assignments: &mut [MemberPartiti
     if most - least <= 1 {
         return;
     }
-    let mut stacks: Vec<_> = assignments
+    let mut owned_by_member: Vec<_> = assignments
         .iter()
         .map(|assignment| BTreeSet::from_iter(partitions_of(assignment, topic)))
         .collect();
-    let (mut low, mut low_end, mut low_next) = (least - 1, 0, 0);
-    let (mut high, mut high_start, mut high_end) = (most + 1, by_load.len(), by_load.len());
-    let mut high_next = by_load.len() as isize - 1;
-    while high - low > 1 {
+    let (mut min_load, mut least_loaded_end, mut next_least_loaded) = (least - 1, 0, 0);
+    let (mut max_load, mut most_loaded_start, mut most_loaded_end) =
+        (most + 1, by_load.len(), by_load.len());
+    let mut next_most_loaded = by_load.len() as isize - 1;
+    while max_load - min_load > 1 {
         let (most_loaded, partition) = loop {
-            if high_next < high_start as isize {
-                if high_end <= high_start && high_start > 0 {
-                    high = size(&assignments[by_load[high_start - 1]]);
+            if next_most_loaded < most_loaded_start as isize {
+                if most_loaded_end <= most_loaded_start && most_loaded_start > 0 {
+                    max_load = size(&assignments[by_load[most_loaded_start - 1]]);
                 } else {
-                    high -= 1;
+                    max_load -= 1;
                 }
-                while high_start > 0 && size(&assignments[by_load[high_start - 1]]) == high {
-                    high_start -= 1;
+                while most_loaded_start > 0
+                    && size(&assignments[by_load[most_loaded_start - 1]]) == max_load
+                {
+                    most_loaded_start -= 1;
                 }
-                high_next = high_end as isize - 1;
+                next_most_loaded = most_loaded_end as isize - 1;
             }
-            let Ok(index) = usize::try_from(high_next) else { return };
-            high_next -= 1;
-            if let Some(partition) = stacks[by_load[index]].pop_last() {
+            let Ok(index) = usize::try_from(next_most_loaded) else { return };
+            next_most_loaded -= 1;
+            if let Some(partition) = owned_by_member[by_load[index]].pop_last() {
                 break (by_load[index], partition);
             }
-            by_load.swap(index, high_end - 1);
-            high_end -= 1;
+            by_load.swap(index, most_loaded_end - 1);
+            most_loaded_end -= 1;
         };
-        if low_next >= low_end {
-            low += 1;
-            while low_end < by_load.len() && size(&assignments[by_load[low_end]]) == low {
-                low_end += 1;
+        if next_least_loaded >= least_loaded_end {
+            min_load += 1;
+            while least_loaded_end < by_load.len()
+                && size(&assignments[by_load[least_loaded_end]]) == min_load
+            {
+                least_loaded_end += 1;
             }
-            low_next = 0;
+            next_least_loaded = 0;
         }
-        let least_loaded = by_load[low_next];
-        low_next += 1;
-        if high - low > 1 {
+        let least_loaded = by_load[next_least_loaded];
+        next_least_loaded += 1;
+        if max_load - min_load > 1 {
             assignments[most_loaded].retain(|&pair| pair != (topic, partition));
             assignments[least_loaded].push((topic, partition));
         }
@@ -163,9 +168,10 @@ pub(super) fn range(group: &Group) -> Vec<MemberPartitions> {
     let mut assignments = vec![MemberPartitions::new(); group.members.len()];
     for topic in group.subscribed() {
         let (order, mut rest) = (range_order(group, topic), group.partitions(topic));
-        let (min_quota, extra) = (rest.len() / order.len(), rest.len() % order.len());
+        let (min_quota, extra_partitions) = (rest.len() / order.len(), rest.len() % order.len());
         for (rank, member) in order.into_iter().enumerate() {
-            assignments[member].extend(rest.drain(..min_quota + usize::from(rank < extra)));
+            assignments[member]
+                .extend(rest.drain(..min_quota + usize::from(rank < extra_partitions)));
         }
     }
     assignments

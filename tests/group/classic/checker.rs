@@ -1,21 +1,22 @@
-//! Checks the invariants of classic groups (GC-n) after every call.
+//! Checks the invariants of classic groups after every call. Their labels, GC-n, are defined in
+//! `src/group/classic/mod.rs`.
 
-use crate::classic::snapshot::{Call, Snapshot};
+use crate::classic::snapshot::{CallSummary, Snapshot};
 use bytes::Bytes;
 use kafka_coordination::group::{ClassicGroupState, JoinAnswer};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The assignments of a generation: by instance id, or by member id for dynamic members.
-pub(crate) type Assigned = BTreeMap<String, Bytes>;
+pub(crate) type GenerationAssignments = BTreeMap<String, Bytes>;
 
 #[derive(Default)]
 pub(crate) struct Checker {
     /// All assignments that leaders have sent for a generation of a group. A load may restore a
     /// generation id that has been reused since.
-    sent: BTreeMap<(String, i32), Vec<Assigned>>,
+    leader_assignments: BTreeMap<(String, i32), Vec<GenerationAssignments>>,
     /// The leader assignments that match all `SyncGroup` responses so far, by failover count, group
     /// incarnation and generation.
-    received: BTreeMap<(u64, u64, i32), Vec<Assigned>>,
+    matching_assignments: BTreeMap<(u64, u64, i32), Vec<GenerationAssignments>>,
     /// The latest allowed end of each group's initial rebalance delay, by group incarnation.
     initial_delay_deadlines: BTreeMap<u64, i64>,
 }
@@ -26,9 +27,9 @@ impl Checker {
         &mut self,
         group: &str,
         generation: i32,
-        assigned: Assigned,
+        assigned: GenerationAssignments,
     ) {
-        self.sent.entry((group.into(), generation)).or_default().push(assigned);
+        self.leader_assignments.entry((group.into(), generation)).or_default().push(assigned);
     }
 
     /// GC-12: all members of a generation receive parts of the same assignment. `incarnation` is
@@ -41,8 +42,12 @@ impl Checker {
         member: &str,
         received: &Bytes,
     ) {
-        let sent = self.sent.get(&(group.into(), generation)).cloned().unwrap_or_default();
-        let sent = self.received.entry((incarnation.0, incarnation.1, generation)).or_insert(sent);
+        let sent =
+            self.leader_assignments.get(&(group.into(), generation)).cloned().unwrap_or_default();
+        let sent = self
+            .matching_assignments
+            .entry((incarnation.0, incarnation.1, generation))
+            .or_insert(sent);
         sent.retain(|assigned| assigned.get(member).cloned().unwrap_or_default() == *received);
         assert!(
             !sent.is_empty(),
@@ -50,7 +55,14 @@ impl Checker {
         );
     }
 
-    /// Checks the invariants that hold for a group at any time.
+    /// Checks the invariants that hold for a group at any time:
+    ///
+    /// - GC-1, GC-2: the state matches the member count, and the leader is a member.
+    /// - GC-3, GC-4: instance ids and member ids are unique.
+    /// - GC-5 to GC-7: a `JoinGroup` or `SyncGroup` is pending only in the states that allow it.
+    /// - GC-9: all members support the selected protocol.
+    /// - GC-15 to GC-17: the join phase, the sync phase and sessions have deadlines.
+    /// - GC-25: at most `group.max.size` members await a `JoinGroup` response.
     pub(crate) fn check_state(group: &Snapshot, max_size: usize, has_writes: bool) {
         use ClassicGroupState::{CompletingRebalance, Empty, PreparingRebalance, Stable};
         let (state, members) = (group.state, &group.members);
@@ -63,47 +75,58 @@ impl Checker {
         assert_eq!(leader.is_some(), !members.is_empty(), "GC-2: {group:?}");
         assert_eq!(group.leader.is_some(), leader.is_some(), "GC-2: {group:?}");
         let mut instances: Vec<_> = { members.iter() }
-            .filter_map(|member| Some((member.instance.clone()?, member.id.clone())))
+            .filter_map(|member| Some((member.instance_id.clone()?, member.id.clone())))
             .collect();
         instances.sort();
         assert_eq!(instances, group.instances, "GC-3");
         let names: BTreeSet<_> = instances.iter().map(|(name, _)| name).collect();
         assert_eq!(names.len(), instances.len(), "GC-3: {group:?}");
         let ids = members.iter().map(|member| &member.id);
-        let ids: BTreeSet<_> = ids.chain(group.pending.iter().map(|(id, _)| id)).collect();
-        assert_eq!(ids.len(), members.len() + group.pending.len(), "GC-4: {group:?}");
+        let ids: BTreeSet<_> = ids.chain(group.pending_members.iter().map(|(id, _)| id)).collect();
+        assert_eq!(ids.len(), members.len() + group.pending_members.len(), "GC-4: {group:?}");
 
-        let owes_sync = members.iter().any(|member| member.owes_sync);
+        let has_pending_sync = members.iter().any(|member| member.has_pending_sync);
         let may_sync = matches!(state, CompletingRebalance | Stable);
-        assert!(!owes_sync || may_sync, "GC-5: {group:?}");
+        assert!(!has_pending_sync || may_sync, "GC-5: {group:?}");
         for member in members {
-            let is_static_rejoin = state == Stable && member.instance.is_some() && has_writes;
+            let is_static_rejoin = state == Stable && member.instance_id.is_some() && has_writes;
             let may_wait = state == PreparingRebalance || is_static_rejoin;
             assert!(!member.awaits_join || may_wait, "GC-6: {group:?}");
             assert!(!member.awaits_sync || state == CompletingRebalance, "GC-7: {group:?}");
             let is_awaiting = member.awaits_join || member.awaits_sync;
             let needs_session = member.is_new || !is_awaiting;
-            assert!(!needs_session || member.session.is_some(), "GC-17: {member:?}");
+            assert!(!needs_session || member.session_deadline.is_some(), "GC-17: {member:?}");
             if may_sync {
                 let protocol = group.protocol.as_ref().expect("GC-9: there is a protocol");
                 assert!(member.protocols.contains(protocol), "GC-9: {group:?}");
             }
         }
-        assert!(group.pending.iter().all(|(_, session)| session.is_some()), "GC-17: {group:?}");
-        let needs_deadline = if state == PreparingRebalance { true } else { owes_sync };
+        assert!(
+            group.pending_members.iter().all(|(_, session)| session.is_some()),
+            "GC-17: {group:?}"
+        );
+        let needs_deadline = if state == PreparingRebalance { true } else { has_pending_sync };
         assert_eq!(group.phase_deadline.is_some(), needs_deadline, "GC-15, GC-16: {group:?}");
         let joining = members.iter().filter(|member| member.awaits_join).count();
         assert!(joining <= max_size, "GC-25: {group:?}");
     }
 
-    /// Checks the transition of a group during one call.
-    pub(crate) fn check_transition(&mut self, before: &Snapshot, after: &Snapshot, call: &Call) {
+    /// Checks the transition of a group during one call: the generation is bumped by one when a
+    /// join phase ends (GC-8), no member is removed early (GC-21), and only a member's own requests
+    /// renew its session (GC-17).
+    pub(crate) fn check_transition(
+        &mut self,
+        before: &Snapshot,
+        after: &Snapshot,
+        call: &CallSummary,
+    ) {
         let is_new_generation = after.generation != before.generation;
         if is_new_generation {
             let next = before.generation.checked_add(1).unwrap_or(1);
             assert_eq!(after.generation, next, "GC-8: {before:?} {after:?}");
-            let ends = [ClassicGroupState::CompletingRebalance, ClassicGroupState::Empty];
-            assert!(ends.contains(&after.state), "GC-8: {after:?}");
+            let states_after_join_phase =
+                [ClassicGroupState::CompletingRebalance, ClassicGroupState::Empty];
+            assert!(states_after_join_phase.contains(&after.state), "GC-8: {after:?}");
             Self::check_join_phase_end(before, after, call);
             Self::check_join_responses(after, call);
         }
@@ -115,33 +138,36 @@ impl Checker {
             && phases.contains(&after.state)
             && !after.is_in_initial_delay
         {
-            let longest = after.members.iter().map(|it| i64::from(it.rebalance_ms)).max();
-            let end = call.now + longest.unwrap_or_default();
+            let max_timeout_ms =
+                after.members.iter().map(|it| i64::from(it.rebalance_timeout_ms)).max();
+            let end = call.now + max_timeout_ms.unwrap_or_default();
             assert_eq!(after.phase_deadline, Some(end), "GC-21: {before:?} {after:?}");
         }
         let is_due = |at: Option<i64>| call.is_timeout && at.is_some_and(|at| at <= call.now);
         for member in &before.members {
-            let is_still_member = after.members.iter().any(|it| match &member.instance {
-                Some(_) => it.instance == member.instance,
+            let is_still_member = after.members.iter().any(|it| match &member.instance_id {
+                Some(_) => it.instance_id == member.instance_id,
                 None => it.id == member.id,
             });
-            let has_phase_passed = is_due(before.phase_deadline)
-                && (member.instance.is_none()
+            let has_phase_timed_out = is_due(before.phase_deadline)
+                && (member.instance_id.is_none()
                     || before.state != ClassicGroupState::PreparingRebalance);
-            let may_be_removed = call.removes_members || is_due(member.session) || has_phase_passed;
+            let may_be_removed =
+                call.removes_members || is_due(member.session_deadline) || has_phase_timed_out;
             assert!(is_still_member || may_be_removed, "GC-21: {member:?} is gone: {call:?}");
         }
         for member in after.members.iter().filter(|_| !is_new_generation && !call.renews_sessions) {
             let previous = before.members.iter().find(|it| it.id == member.id);
             let Some(previous) = previous else { continue };
             // A request that has failed with a log error stays queued, and gets no second response.
-            let has_waited = previous.awaits_sync && !member.awaits_sync;
+            let has_completed_sync = previous.awaits_sync && !member.awaits_sync;
             let may_renew_session = call.member.as_ref() == Some(&member.id)
-                || has_waited
+                || has_completed_sync
                 || previous
                     .awaiting_request
-                    .is_some_and(|request| call.completed.contains(&request));
-            let is_session_renewed = member.session.is_some() && member.session != previous.session;
+                    .is_some_and(|request| call.completed_requests.contains(&request));
+            let is_session_renewed = member.session_deadline.is_some()
+                && member.session_deadline != previous.session_deadline;
             assert!(
                 may_renew_session || !is_session_renewed,
                 "GC-17: no heartbeat from {member:?}"
@@ -150,8 +176,8 @@ impl Checker {
         self.check_initial_delay(before.is_in_initial_delay, after, call);
     }
 
-    /// The join phase lasts until all members have joined or the rebalance timeout elapses.
-    fn check_join_phase_end(before: &Snapshot, after: &Snapshot, call: &Call) {
+    /// GC-21: the join phase lasts until all members have joined or the rebalance timeout elapses.
+    fn check_join_phase_end(before: &Snapshot, after: &Snapshot, call: &CallSummary) {
         let has_timed_out =
             call.is_timeout && before.phase_deadline.is_some_and(|at| at <= call.now);
         if before.state != ClassicGroupState::PreparingRebalance || has_timed_out {
@@ -163,21 +189,27 @@ impl Checker {
             previous.is_some_and(|it| !it.awaits_join) && call.member.as_ref() != Some(id)
         };
         let missing: Vec<_> = { after.members.iter() }
-            .filter(|it| is_missing(&it.id) && it.instance.as_ref() != call.instance.as_ref())
+            .filter(|it| is_missing(&it.id) && it.instance_id.as_ref() != call.instance_id.as_ref())
             .collect();
         assert!(missing.is_empty(), "GC-21: {missing:?} had time to join: {call:?}");
-        assert!(after.pending.is_empty(), "GC-21: {:?} had time to join", after.pending);
+        assert!(
+            after.pending_members.is_empty(),
+            "GC-21: {:?} had time to join",
+            after.pending_members
+        );
     }
 
     /// GC-10 and GC-11: all `JoinGroup` responses of a generation agree, and the leader's response
     /// lists all members.
-    fn check_join_responses(group: &Snapshot, call: &Call) {
+    fn check_join_responses(group: &Snapshot, call: &CallSummary) {
         let received = |response: &JoinAnswer| {
             let string =
                 |string: &Option<std::sync::Arc<str>>| string.as_deref().map(str::to_owned);
             (response.generation, string(&response.leader), string(&response.protocol))
         };
-        for response in call.joined.iter().filter(|(id, _)| *id == group.id).map(|(_, it)| it) {
+        for response in
+            call.join_responses.iter().filter(|(id, _)| *id == group.id).map(|(_, it)| it)
+        {
             let expected = (group.generation, group.leader.clone(), group.protocol.clone());
             assert_eq!(received(response), expected, "GC-10");
             let received: Vec<_> =
@@ -194,21 +226,25 @@ impl Checker {
         &mut self,
         was_in_initial_delay: bool,
         after: &Snapshot,
-        call: &Call,
+        call: &CallSummary,
     ) {
         if !after.is_in_initial_delay {
             self.initial_delay_deadlines.remove(&after.incarnation);
             return;
         }
         if !was_in_initial_delay {
-            let longest = after.members.iter().map(|it| i64::from(it.rebalance_ms)).max();
-            let longest = longest.unwrap_or_default().max(call.delay_ms);
-            assert!(after.phase_deadline >= Some(call.now + call.delay_ms), "GC-24: {after:?}");
-            self.initial_delay_deadlines.insert(after.incarnation, call.now + longest);
+            let max_timeout_ms =
+                after.members.iter().map(|it| i64::from(it.rebalance_timeout_ms)).max();
+            let max_timeout_ms = max_timeout_ms.unwrap_or_default().max(call.initial_delay_ms);
+            assert!(
+                after.phase_deadline >= Some(call.now + call.initial_delay_ms),
+                "GC-24: {after:?}"
+            );
+            self.initial_delay_deadlines.insert(after.incarnation, call.now + max_timeout_ms);
         }
         let latest = self.initial_delay_deadlines.get(&after.incarnation).copied();
         assert!(
-            call.is_late || after.phase_deadline <= latest,
+            call.has_late_timers || after.phase_deadline <= latest,
             "GC-24: {after:?}, at most {latest:?}"
         );
     }

@@ -1,7 +1,8 @@
-//! GC-1 to GC-25 under random operations. `checker` names the violated invariant.
+//! Checks the invariants of classic groups under random operations. A panic in `checker` names the
+//! violated invariant by its label, GC-n, from `src/group/classic/mod.rs`.
 
-use crate::classic::world::{Fault, Op, World};
-use crate::mixed::fraction_of_cases;
+use crate::classic::simulation::{Fault, Op, Simulation};
+use crate::mixed_protocols::fraction_of_cases;
 use proptest::prelude::*;
 use proptest::strategy::ValueTree as _;
 use proptest::test_runner::TestRunner;
@@ -21,21 +22,21 @@ fn operation() -> impl Strategy<Value = Op> {
         1 => any::<u16>().prop_map(Op::FireTimersLate),
         14 => Just(Op::WriteSucceeds),
         1 => any::<u8>().prop_map(Op::WriteFails),
-        14 => Just(Op::Replicated),
+        14 => Just(Op::AdvanceHighWatermark),
         1 => Just(Op::Failover),
-        1 => any::<u8>().prop_map(Op::Delete),
+        1 => any::<u8>().prop_map(Op::DeleteGroup),
         1 => Just(Op::ExpireOffsets),
         2 => Just(Op::Converge),
     ]
 }
 
-fn run(operations: &[Op], fault: Fault, max_size: usize, seed: u64) -> World {
-    let mut world = World::new(fault, max_size, seed);
+fn run(operations: &[Op], fault: Fault, max_size: usize, seed: u64) -> Simulation {
+    let mut simulation = Simulation::new(fault, max_size, seed);
     for &operation in operations {
-        world.apply_op(operation);
+        simulation.apply_op(operation);
     }
-    world.expire_all();
-    world
+    simulation.expire_all();
+    simulation
 }
 
 proptest! {
@@ -53,16 +54,16 @@ proptest! {
 proptest! {
     #![proptest_config(fraction_of_cases(16))]
 
-    /// GC-22. Nothing depends on the order of a hash table.
+    /// GC-22: no response or record depends on the iteration order of a hash table.
     #[test]
     fn equal_inputs_give_equal_responses(
         operations in proptest::collection::vec(operation(), 1..200),
     ) {
         let [one, other] = [1, 77].map(|seed| run(&operations, Fault::None, usize::MAX, seed));
-        prop_assert_eq!(one.transcript, other.transcript);
+        prop_assert_eq!(one.recorded_outputs, other.recorded_outputs);
     }
 
-    /// GC-23, if every write is committed immediately: a group does not affect other groups.
+    /// GC-23: a group does not affect other groups, if every write is committed immediately.
     #[test]
     fn groups_do_not_affect_each_other(
         operations in proptest::collection::vec(operation(), 1..200),
@@ -70,29 +71,29 @@ proptest! {
         let of_group = |operation: &Op, group: u8| match *operation {
             Op::NextRequest(client) | Op::Retry(client) | Op::Restart(client) | Op::ChangeProtocols(client, _)
             | Op::Leave(client) | Op::InvalidRequest(client, _) => client % 2 == group,
-            Op::Delete(deleted) => deleted % 2 == group,
+            Op::DeleteGroup(deleted) => deleted % 2 == group,
             Op::AdvanceClock(_) | Op::FireTimersLate(_) => true,
             _ => false,
         };
         let [both, one] = [false, true].map(|is_alone| {
-            let mut world = World::new(Fault::None, usize::MAX, 1);
+            let mut simulation = Simulation::new(Fault::None, usize::MAX, 1);
             for operation in &operations {
                 if of_group(operation, 0) || !is_alone && of_group(operation, 1) {
-                    world.apply_op(*operation);
-                    world.commit_all_writes();
+                    simulation.apply_op(*operation);
+                    simulation.commit_all_writes();
                 }
             }
-            world.transcript.remove("a")
+            simulation.recorded_outputs.remove("a")
         });
         prop_assert_eq!(both, one);
     }
 }
 
-/// Tests the checker: each planted fault, a bug injected on purpose, violates an invariant.
+/// Tests the checker: each injected fault violates an invariant.
 #[test]
-fn planted_faults_are_detected() {
+fn injected_faults_are_detected() {
     let faults = [
-        (Fault::ByClientId, "is taken for"),
+        (Fault::IdentifiesByClientId, "got the member id of"),
         (Fault::EarlyJoin, "GC-24:"),
         (Fault::EarlySync, "GC-12:"),
         (Fault::StaleTimer, "GC-21:"),

@@ -13,5 +13,5 @@
 pub(crate) mod checker;
 mod invariants;
 mod rules;
+mod simulation;
 pub(crate) mod snapshot;
-mod world;

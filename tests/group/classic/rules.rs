@@ -1,4 +1,5 @@
-//! Individual rules of classic groups that no conformance vector covers.
+//! Individual rules of classic groups that no conformance vector (a test case in `tests/golden`)
+//! covers.
 
 use bytes::Bytes;
 use kafka_coordination::group::{
@@ -14,7 +15,7 @@ use kafka_coordination::{ErrorCode, Monotonic, Random, RequestId, SeededRandom, 
 use std::num::NonZeroU32;
 
 struct Host {
-    groups: GroupCoordinator,
+    coordinator: GroupCoordinator,
     image: ClusterImage,
     random: SeededRandom,
     now: i64,
@@ -27,7 +28,7 @@ struct Host {
 impl Host {
     fn new(config: GroupConfig, log: &[GroupRecord<'_>]) -> Self {
         let mut host = Self {
-            groups: GroupCoordinator::new(config),
+            coordinator: GroupCoordinator::new(config),
             image: ClusterImage::new(),
             random: SeededRandom::new(3),
             now: 0,
@@ -39,7 +40,7 @@ impl Host {
             let (mut key, mut value) = (Vec::new(), Vec::new());
             record.encode_key(&mut key).unwrap();
             record.encode_value(&mut value).unwrap();
-            host.groups.replay(&key, Some(&value)).unwrap();
+            host.coordinator.replay(&key, Some(&value)).unwrap();
         }
         host.call(GroupCoordinator::loaded);
         host
@@ -52,8 +53,8 @@ impl Host {
             image: &self.image,
             random: &mut self.random,
         };
-        call(&mut self.groups, env);
-        while let Some(effect) = self.groups.poll_effect() {
+        call(&mut self.coordinator, env);
+        while let Some(effect) = self.coordinator.poll_effect() {
             match effect {
                 GroupEffect::Append(write) => self.writes.push(write),
                 GroupEffect::Answer { request, answer: response } => {
@@ -83,8 +84,8 @@ impl Host {
     }
 
     fn join_response(&self, request: u64) -> Option<&JoinAnswer> {
-        self.responses.iter().find_map(|(responded, response)| match response {
-            GroupAnswer::Join(response) if *responded == request => Some(response),
+        self.responses.iter().find_map(|(request_id, response)| match response {
+            GroupAnswer::Join(response) if *request_id == request => Some(response),
             _ => None,
         })
     }
@@ -93,14 +94,14 @@ impl Host {
         self.join_response(request).unwrap().member_id.as_deref().unwrap().into()
     }
 
-    fn code(&self, request: u64) -> Option<ErrorCode> {
+    fn error_code(&self, request: u64) -> Option<ErrorCode> {
         let response = self.join_response(request)?;
         Some(response.result.err().map_or(ErrorCode::None, |error| error.code()))
     }
 }
 
 /// The `JoinGroup` request of a consumer that has no member id and subscribes to the topic `t`.
-fn consumer<'a>(client_id: &'a str, protocols: &'a [GroupProtocol<'a>]) -> JoinGroup<'a> {
+fn join_request<'a>(client_id: &'a str, protocols: &'a [GroupProtocol<'a>]) -> JoinGroup<'a> {
     JoinGroup {
         version: 9,
         group_id: "g",
@@ -123,12 +124,12 @@ static SUBSCRIPTION: Bytes =
 fn the_oldest_pending_member_id_is_evicted() {
     let protocols = [GroupProtocol { name: "range", metadata: &SUBSCRIPTION }];
     let mut host = Host::new(GroupConfig::default().with_pending_members_max(2), &[]);
-    let requests = ["a", "b", "c"].map(|client| host.join(&consumer(client, &protocols)));
+    let requests = ["a", "b", "c"].map(|client| host.join(&join_request(client, &protocols)));
     let [first, second, third] = requests.map(|request| host.assigned_member_id(request));
     let [first, second, third] = [first, second, third]
-        .map(|id| host.join(&JoinGroup { member_id: &id, ..consumer("x", &protocols) }));
-    assert_eq!(host.code(first), Some(ErrorCode::UnknownMemberId));
-    assert_eq!([second, third].map(|request| host.code(request)), [None, None]);
+        .map(|id| host.join(&JoinGroup { member_id: &id, ..join_request("x", &protocols) }));
+    assert_eq!(host.error_code(first), Some(ErrorCode::UnknownMemberId));
+    assert_eq!([second, third].map(|request| host.error_code(request)), [None, None]);
 }
 
 #[test]
@@ -137,17 +138,17 @@ fn a_string_too_long_for_a_record_is_rejected() {
     let mut host = Host::new(GroupConfig::default(), &[]);
     // The generated member id is 37 bytes longer than the client id.
     let [longest, longer] = [32_730, 32_731].map(|length| "c".repeat(length));
-    let rejected = host.join(&consumer(&longer, &protocols));
-    assert_eq!(host.code(rejected), Some(ErrorCode::UnknownServerError));
+    let rejected = host.join(&join_request(&longer, &protocols));
+    assert_eq!(host.error_code(rejected), Some(ErrorCode::UnknownServerError));
     assert!(host.writes.is_empty());
-    let accepted = host.join(&consumer(&longest, &protocols));
-    assert_eq!(host.code(accepted), Some(ErrorCode::MemberIdRequired));
+    let accepted = host.join(&join_request(&longest, &protocols));
+    assert_eq!(host.error_code(accepted), Some(ErrorCode::MemberIdRequired));
 }
 
 #[test]
 fn a_generated_member_id_is_never_a_duplicate() {
-    struct Same;
-    impl Random for Same {
+    struct ConstantRandom;
+    impl Random for ConstantRandom {
         fn below(&mut self, _: NonZeroU32) -> u32 {
             7
         }
@@ -157,13 +158,17 @@ fn a_generated_member_id_is_never_a_duplicate() {
     for (request, expected) in
         [(1, ErrorCode::MemberIdRequired), (2, ErrorCode::CoordinatorNotAvailable)]
     {
-        let join = consumer("a", &protocols);
+        let join = join_request("a", &protocols);
         host.call(|it, env| {
-            let mut env =
-                GroupEnv { now: env.now, time: env.time, image: env.image, random: &mut Same };
+            let mut env = GroupEnv {
+                now: env.now,
+                time: env.time,
+                image: env.image,
+                random: &mut ConstantRandom,
+            };
             it.join(RequestId(request), &join, &mut env);
         });
-        assert_eq!(host.code(request), Some(expected));
+        assert_eq!(host.error_code(request), Some(expected));
     }
 }
 
@@ -172,30 +177,30 @@ fn waiting_members_get_an_error_when_the_write_of_their_group_fails() {
     let protocols = [GroupProtocol { name: "range", metadata: &SUBSCRIPTION }];
     let mut host = Host::new(GroupConfig::default(), &[]);
     let [one, other] = ["i1", "i2"].map(|instance_id| {
-        host.join(&JoinGroup { instance_id: Some(instance_id), ..consumer("a", &protocols) })
+        host.join(&JoinGroup { instance_id: Some(instance_id), ..join_request("a", &protocols) })
     });
-    assert!(host.groups.describe("g").is_err(), "its record is not replicated");
+    assert!(host.coordinator.describe("g").is_err(), "its record is not replicated");
     host.complete_write(Err(ErrorCode::MessageTooLarge));
     // Only the first join caused the write.
-    assert_eq!(host.code(one), Some(ErrorCode::UnknownServerError));
-    assert_eq!(host.code(other), Some(ErrorCode::CoordinatorNotAvailable));
-    assert_eq!(host.groups.list(&GroupFilter::default()).unwrap().count(), 0);
-    assert_eq!(host.groups.next_deadline().filter(|due| due.as_millis() > 300_000), None);
+    assert_eq!(host.error_code(one), Some(ErrorCode::UnknownServerError));
+    assert_eq!(host.error_code(other), Some(ErrorCode::CoordinatorNotAvailable));
+    assert_eq!(host.coordinator.list(&GroupFilter::default()).unwrap().count(), 0);
+    assert_eq!(host.coordinator.next_deadline().filter(|due| due.as_millis() > 300_000), None);
 }
 
 #[test]
 fn a_group_is_described_until_its_deletion_is_replicated() {
     let protocols = [GroupProtocol { name: "range", metadata: &SUBSCRIPTION }];
     let mut host = Host::new(GroupConfig::default(), &[]);
-    host.join(&consumer("a", &protocols));
+    host.join(&join_request("a", &protocols));
     host.complete_write(Ok(0));
     let request = host.request();
     host.call(|it, env| it.delete_groups(request, &["g", "g", "h"], env));
-    assert_eq!(host.groups.describe("g").unwrap().state(), ClassicGroupState::Empty);
-    assert_eq!(host.groups.list(&GroupFilter::default()).unwrap().count(), 1);
+    assert_eq!(host.coordinator.describe("g").unwrap().state(), ClassicGroupState::Empty);
+    assert_eq!(host.coordinator.list(&GroupFilter::default()).unwrap().count(), 1);
     assert_eq!(host.responses.len(), 1);
     host.complete_write(Ok(1));
-    assert_eq!(host.groups.describe("g").err(), Some(ClassicGroupError::NoSuchGroup));
+    assert_eq!(host.coordinator.describe("g").err(), Some(ClassicGroupError::NoSuchGroup));
     let Some((_, GroupAnswer::Delete(deleted))) = host.responses.last() else { panic!("deleted") };
     let codes: Vec<_> = deleted.iter().map(|(id, result)| (&**id, result.is_ok())).collect();
     assert_eq!(codes, [("g", true), ("h", false)]);
@@ -234,8 +239,8 @@ fn stored_group<'a>(
     }
 }
 
-/// Kafka never writes such a record. Without repairs, it would fail the load or keep all members
-/// from joining the group.
+/// Kafka never writes such a record. If the coordinator loaded it unchanged, the load would fail or
+/// no member could join the group.
 #[test]
 fn an_inconsistent_record_loads_as_a_usable_group() {
     let members = [("a", Some("i")), ("b", None), ("b", None), ("d", Some("i"))]
@@ -245,22 +250,22 @@ fn an_inconsistent_record_loads_as_a_usable_group() {
     let log = [("g", value), ("h", other)]
         .map(|(id, value)| GroupRecord::GroupMetadata { group_id: id.into(), value: Some(value) });
     let mut host = Host::new(GroupConfig::default(), &log);
-    let view = host.groups.describe("g").unwrap();
+    let view = host.coordinator.describe("g").unwrap();
     assert_eq!(view.members().map(|member| member.member_id).collect::<Vec<_>>(), ["b", "d"]);
     assert!(view.is_subscribed("t") && !view.is_subscribed("u"));
     let protocols = [GroupProtocol { name: "range", metadata: &SUBSCRIPTION }];
-    let rejoin = host.join(&JoinGroup { member_id: "d", ..consumer("c", &protocols) });
+    let rejoin = host.join(&JoinGroup { member_id: "d", ..join_request("c", &protocols) });
     let response = host.join_response(rejoin).unwrap();
     assert_eq!((response.generation, response.leader.as_deref()), (4, Some("b")));
     // Group "h" has no protocol, so no member could join it if it kept its members.
-    assert_eq!(host.groups.describe("h").unwrap().state(), ClassicGroupState::Empty);
+    assert_eq!(host.coordinator.describe("h").unwrap().state(), ClassicGroupState::Empty);
 }
 
 #[test]
 fn a_member_omitted_by_the_leader_gets_an_empty_assignment() {
     let protocols = [GroupProtocol { name: "range", metadata: &SUBSCRIPTION }];
     let mut host = Host::new(GroupConfig::default().with_initial_rebalance_delay_ms(0), &[]);
-    let request = host.join(&JoinGroup { version: 3, ..consumer("a", &protocols) });
+    let request = host.join(&JoinGroup { version: 3, ..join_request("a", &protocols) });
     host.complete_write(Ok(0));
     host.call(GroupCoordinator::handle_timeout);
     let member_id = host.assigned_member_id(request);
@@ -330,23 +335,27 @@ fn static_member_rejoins() -> (Host, u64) {
 fn join_as(host: &mut Host, (member_id, instance_id): (&str, &str), names: &[&str]) -> u64 {
     let protocols = names.iter().map(|name| GroupProtocol { name, metadata: &SUBSCRIPTION });
     let protocols: Vec<_> = protocols.collect();
-    host.join(&JoinGroup { member_id, instance_id: Some(instance_id), ..consumer("c", &protocols) })
+    host.join(&JoinGroup {
+        member_id,
+        instance_id: Some(instance_id),
+        ..join_request("c", &protocols)
+    })
 }
 
-/// GC-9.
+/// GC-9: all members support the selected protocol.
 #[test]
 fn a_rolled_back_static_rejoin_leaves_the_members_a_common_protocol() {
     let (mut host, request) = static_member_rejoins();
     // The pending member keeps the join phase from completing.
     let protocols = [GroupProtocol { name: "range", metadata: &SUBSCRIPTION }];
-    host.join(&consumer("pending", &protocols));
+    host.join(&join_request("pending", &protocols));
     join_as(&mut host, ("j", "j"), &["range", "sticky"]);
     join_as(&mut host, ("j", "j"), &["sticky"]);
     host.complete_write(Err(ErrorCode::NotEnoughReplicas));
-    assert_eq!(host.code(request), Some(ErrorCode::CoordinatorNotAvailable));
+    assert_eq!(host.error_code(request), Some(ErrorCode::CoordinatorNotAvailable));
     let rejoin = join_as(&mut host, ("", "i"), &["range", "sticky"]);
     host.now = 10_000;
-    while host.groups.next_deadline().is_some_and(|due| due.as_millis() <= host.now) {
+    while host.coordinator.next_deadline().is_some_and(|due| due.as_millis() <= host.now) {
         host.call(GroupCoordinator::handle_timeout);
     }
     assert_eq!(host.join_response(rejoin).and_then(|it| it.protocol.as_deref()), Some("sticky"));
@@ -357,10 +366,10 @@ fn waiting_members_of_all_groups_in_a_failed_write_get_an_error() {
     let protocols = [GroupProtocol { name: "range", metadata: &SUBSCRIPTION }];
     let mut host = Host::new(GroupConfig::default(), &[]);
     for group_id in (0..100).map(|it| it.to_string()) {
-        host.join(&JoinGroup { version: 3, group_id: &group_id, ..consumer("a", &protocols) });
+        host.join(&JoinGroup { version: 3, group_id: &group_id, ..join_request("a", &protocols) });
     }
     host.complete_write(Err(ErrorCode::NotEnoughReplicas));
     for request in 1..=100 {
-        assert_eq!(host.code(request), Some(ErrorCode::CoordinatorNotAvailable), "{request}");
+        assert_eq!(host.error_code(request), Some(ErrorCode::CoordinatorNotAvailable), "{request}");
     }
 }

@@ -1,4 +1,4 @@
-//! Snapshots of classic groups, and a summary of each call.
+//! Snapshots of classic groups, and a summary of each call of the coordinator.
 
 use kafka_coordination::Monotonic;
 use kafka_coordination::group::{ClassicGroupState, InspectedClassicGroup, JoinAnswer};
@@ -16,21 +16,21 @@ pub(crate) struct Snapshot {
     pub(crate) phase_deadline: Option<i64>,
     pub(crate) is_in_initial_delay: bool,
     pub(crate) members: Vec<MemberSnapshot>,
-    pub(crate) pending: Vec<(String, Option<i64>)>,
+    pub(crate) pending_members: Vec<(String, Option<i64>)>,
     pub(crate) instances: Vec<(String, String)>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct MemberSnapshot {
     pub(crate) id: String,
-    pub(crate) instance: Option<String>,
-    pub(crate) session: Option<i64>,
-    pub(crate) rebalance_ms: i32,
+    pub(crate) instance_id: Option<String>,
+    pub(crate) session_deadline: Option<i64>,
+    pub(crate) rebalance_timeout_ms: i32,
     pub(crate) is_new: bool,
     pub(crate) awaits_join: bool,
     pub(crate) awaits_sync: bool,
     pub(crate) awaiting_request: Option<u64>,
-    pub(crate) owes_sync: bool,
+    pub(crate) has_pending_sync: bool,
     pub(crate) protocols: Vec<String>,
     assignment: Vec<u8>,
 }
@@ -39,14 +39,14 @@ impl Snapshot {
     pub(crate) fn of(group: &InspectedClassicGroup<'_>) -> Self {
         let members = group.members.iter().map(|member| MemberSnapshot {
             id: member.member_id.into(),
-            instance: member.instance_id.map(Into::into),
-            session: member.session.map(Monotonic::as_millis),
-            rebalance_ms: member.rebalance_timeout_ms,
+            instance_id: member.instance_id.map(Into::into),
+            session_deadline: member.session.map(Monotonic::as_millis),
+            rebalance_timeout_ms: member.rebalance_timeout_ms,
             is_new: member.is_new,
             awaits_join: member.awaits_join,
             awaits_sync: member.awaits_sync,
             awaiting_request: member.parked.map(|request| request.0),
-            owes_sync: member.owes_sync,
+            has_pending_sync: member.owes_sync,
             protocols: member.protocols.iter().map(|&name| name.into()).collect(),
             assignment: member.assignment.into(),
         });
@@ -61,7 +61,9 @@ impl Snapshot {
             phase_deadline: group.phase.map(Monotonic::as_millis),
             is_in_initial_delay: group.is_initial,
             members: members.collect(),
-            pending: pending.map(|&(id, at)| (id.into(), at.map(Monotonic::as_millis))).collect(),
+            pending_members: pending
+                .map(|&(id, at)| (id.into(), at.map(Monotonic::as_millis)))
+                .collect(),
             instances: group.instances.iter().map(|&(a, b)| (a.into(), b.into())).collect(),
         }
     }
@@ -74,15 +76,15 @@ impl Snapshot {
     }
 }
 
-/// The inputs and results of a call.
+/// The inputs and results of one call of the coordinator.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Call {
+pub(crate) struct CallSummary {
     pub(crate) now: i64,
-    pub(crate) delay_ms: i64,
+    pub(crate) initial_delay_ms: i64,
     /// The call handles a timeout, so timers may expire.
     pub(crate) is_timeout: bool,
     /// Timers have fired late in this run.
-    pub(crate) is_late: bool,
+    pub(crate) has_late_timers: bool,
     /// The call may restart sessions: a load, or a failed write of a static member's rejoin.
     pub(crate) renews_sessions: bool,
     /// The call closes the coordinator, so its groups are not checked.
@@ -91,11 +93,11 @@ pub(crate) struct Call {
     pub(crate) removes_members: bool,
     /// The member that sent the request, and its instance id.
     pub(crate) member: Option<String>,
-    pub(crate) instance: Option<String>,
+    pub(crate) instance_id: Option<String>,
     pub(crate) request: Option<u64>,
     /// The requests that got a response, and whether the request of this call was rejected.
-    pub(crate) completed: BTreeSet<u64>,
+    pub(crate) completed_requests: BTreeSet<u64>,
     pub(crate) is_rejected: bool,
     /// The successful `JoinGroup` responses, each with its group id.
-    pub(crate) joined: Vec<(String, JoinAnswer)>,
+    pub(crate) join_responses: Vec<(String, JoinAnswer)>,
 }

@@ -1,16 +1,16 @@
 //! A heartbeat that writes no record does not allocate, and neither does replaying an invalid
 //! record.
 
-use super::host::{GROUP, Host, REQUEST, commit, joining};
+use super::host::{GROUP, Host, REQUEST, commit, join_heartbeat};
 use kafka_coordination::group::{
     ConsumerGroupError, ConsumerHeartbeat, GroupAnswer, GroupConfig, GroupCoordinator, GroupEffect,
     GroupEnv, ResolvedExpressions, TopicExpression,
 };
 use kafka_coordination::{ErrorCode, TopicId};
 
-const A: TopicId = TopicId::from_u128(1);
+const TOPIC_A: TopicId = TopicId::from_u128(1);
 
-/// Sends a heartbeat twice so that it has nothing left to write. Asserts that a third send
+/// Sends a heartbeat twice, after which repeating it writes no record. Asserts that a third send
 /// allocates nothing and returns `error`.
 #[track_caller]
 fn assert_no_allocations(
@@ -38,11 +38,12 @@ fn a_full_heartbeat_with_many_unsorted_topics_does_not_allocate() {
     let mut host = Host::new(GroupConfig::default());
     let names: Vec<_> = (0..5_000).map(|topic| topic.to_string()).collect();
     let names: Vec<_> = names.iter().map(String::as_str).chain(["a", "7"]).collect();
-    let joins = joining("m", &names);
-    host.consumer_heartbeat(&joins);
-    let full = ConsumerHeartbeat { member_epoch: 2, owned: Some(&[(A, &[1, 0])]), ..joins };
+    let join_request = join_heartbeat("m", &names);
+    host.consumer_heartbeat(&join_request);
+    let full =
+        ConsumerHeartbeat { member_epoch: 2, owned: Some(&[(TOPIC_A, &[1, 0])]), ..join_request };
     assert_no_allocations(&mut host, &full, None);
-    assert_no_allocations(&mut host, &joins, None);
+    assert_no_allocations(&mut host, &join_request, None);
 }
 
 #[test]
@@ -51,11 +52,11 @@ fn removing_one_of_many_subscribed_topics_is_detected() {
         let mut host = Host::new(GroupConfig::default());
         let names: Vec<_> = (0..topics).rev().map(|topic| format!("{topic:05}")).collect();
         let mut names: Vec<_> = names.iter().map(String::as_str).collect();
-        host.consumer_heartbeat(&joining("m", &names));
-        host.consumer_heartbeat(&joining("m", &names));
+        host.consumer_heartbeat(&join_heartbeat("m", &names));
+        host.consumer_heartbeat(&join_heartbeat("m", &names));
         assert_eq!(host.group().epoch, 2);
         names[0] = names[1];
-        host.consumer_heartbeat(&joining("m", &names));
+        host.consumer_heartbeat(&join_heartbeat("m", &names));
         assert_eq!(host.group().members[0].topics.len(), topics - 1);
     }
 }
@@ -63,14 +64,15 @@ fn removing_one_of_many_subscribed_topics_is_detected() {
 #[test]
 fn heartbeats_during_a_reconciliation_do_not_allocate() {
     let mut host = Host::new(GroupConfig::default());
-    host.consumer_heartbeat(&joining("m", &["a"]));
-    host.consumer_heartbeat(&joining("n", &["a"]));
-    let owned: &[(_, &[i32])] = &[(A, &[0, 1])];
-    let holds = ConsumerHeartbeat { member_epoch: 2, owned: Some(owned), ..joining("m", &["a"]) };
-    assert_no_allocations(&mut host, &holds, None);
+    host.consumer_heartbeat(&join_heartbeat("m", &["a"]));
+    host.consumer_heartbeat(&join_heartbeat("n", &["a"]));
+    let owned: &[(_, &[i32])] = &[(TOPIC_A, &[0, 1])];
+    let still_owns_both =
+        ConsumerHeartbeat { member_epoch: 2, owned: Some(owned), ..join_heartbeat("m", &["a"]) };
+    assert_no_allocations(&mut host, &still_owns_both, None);
     assert_no_allocations(
         &mut host,
-        &ConsumerHeartbeat { member_epoch: 3, ..joining("n", &["a"]) },
+        &ConsumerHeartbeat { member_epoch: 3, ..join_heartbeat("n", &["a"]) },
         None,
     );
 }
@@ -79,17 +81,22 @@ fn heartbeats_during_a_reconciliation_do_not_allocate() {
 fn heartbeats_of_a_group_with_a_regex_do_not_allocate() {
     let mut host = Host::new(GroupConfig::default());
     let regex = Some(TopicExpression { text: "a.*", compiles: true });
-    let joins = ConsumerHeartbeat { expression: regex, ..joining("m", &[]) };
-    assert_no_allocations(&mut host, &joins, None);
+    let join_request = ConsumerHeartbeat { expression: regex, ..join_heartbeat("m", &[]) };
+    assert_no_allocations(&mut host, &join_request, None);
     host.call(|it, env| {
         let topics: &[(_, &[_])] = &[("a.*", &["a"])];
         let resolved = ResolvedExpressions { image_offset: 1, started: env.time, topics };
         it.resolved(GROUP, Some(&resolved), env);
     });
     host.advance(20_000);
-    assert_no_allocations(&mut host, &joins, None);
-    let minimal =
-        ConsumerHeartbeat { member_epoch: 2, topics: None, expression: None, owned: None, ..joins };
+    assert_no_allocations(&mut host, &join_request, None);
+    let minimal = ConsumerHeartbeat {
+        member_epoch: 2,
+        topics: None,
+        expression: None,
+        owned: None,
+        ..join_request
+    };
     assert_no_allocations(&mut host, &minimal, None);
 }
 
@@ -97,20 +104,24 @@ fn heartbeats_of_a_group_with_a_regex_do_not_allocate() {
 fn rejected_heartbeats_do_not_allocate() {
     use ErrorCode as E;
     let mut host = Host::new(GroupConfig::default().with_consumer_group_max_size(2));
-    let joins = ConsumerHeartbeat { instance_id: Some("i"), ..joining("m", &["a"]) };
-    host.consumer_heartbeat(&joins);
-    let (steady, other) = (ConsumerHeartbeat { member_epoch: 2, ..joins }, joining("n", &["b"]));
+    let join_request = ConsumerHeartbeat { instance_id: Some("i"), ..join_heartbeat("m", &["a"]) };
+    host.consumer_heartbeat(&join_request);
+    let (steady_state, other) =
+        (ConsumerHeartbeat { member_epoch: 2, ..join_request }, join_heartbeat("n", &["b"]));
     let regex = Some(TopicExpression { text: "(", compiles: false });
     for (heartbeat, code) in [
-        (ConsumerHeartbeat { rack_id: Some(" "), ..steady }, E::InvalidRequest),
-        (ConsumerHeartbeat { assignor: Some("none"), ..steady }, E::UnsupportedAssignor),
-        (ConsumerHeartbeat { group_id: "h", ..steady }, E::GroupIdNotFound),
+        (ConsumerHeartbeat { rack_id: Some(" "), ..steady_state }, E::InvalidRequest),
+        (ConsumerHeartbeat { assignor: Some("none"), ..steady_state }, E::UnsupportedAssignor),
+        (ConsumerHeartbeat { group_id: "h", ..steady_state }, E::GroupIdNotFound),
         (ConsumerHeartbeat { member_epoch: 2, ..other }, E::UnknownMemberId),
         (ConsumerHeartbeat { member_epoch: -1, ..other }, E::UnknownMemberId),
-        (ConsumerHeartbeat { member_id: "n", ..steady }, E::FencedInstanceId),
-        (ConsumerHeartbeat { member_epoch: 3, expression: regex, ..steady }, E::FencedMemberEpoch),
-        (ConsumerHeartbeat { member_id: "n", ..joins }, E::UnreleasedInstanceId),
-        (ConsumerHeartbeat { expression: regex, ..steady }, E::InvalidRegularExpression),
+        (ConsumerHeartbeat { member_id: "n", ..steady_state }, E::FencedInstanceId),
+        (
+            ConsumerHeartbeat { member_epoch: 3, expression: regex, ..steady_state },
+            E::FencedMemberEpoch,
+        ),
+        (ConsumerHeartbeat { member_id: "n", ..join_request }, E::UnreleasedInstanceId),
+        (ConsumerHeartbeat { expression: regex, ..steady_state }, E::InvalidRegularExpression),
         (ConsumerHeartbeat { expression: regex, ..other }, E::InvalidRegularExpression),
         (
             ConsumerHeartbeat { expression: regex, group_id: "h", ..other },
@@ -120,7 +131,7 @@ fn rejected_heartbeats_do_not_allocate() {
         assert_no_allocations(&mut host, &heartbeat, Some(code));
     }
     host.consumer_heartbeat(&other);
-    assert_no_allocations(&mut host, &joining("o", &["a"]), Some(E::GroupMaxSizeReached));
+    assert_no_allocations(&mut host, &join_heartbeat("o", &["a"]), Some(E::GroupMaxSizeReached));
 }
 
 #[test]
@@ -129,7 +140,7 @@ fn rejected_records_do_not_allocate() {
     host.join("i", &["b"], &[]);
     host.advance(7_000);
     host.sync("i", &[("b", &[0])]);
-    host.consumer_heartbeat(&joining("m", &["a"]));
+    host.consumer_heartbeat(&join_heartbeat("m", &["a"]));
     host.call(commit("other", 0..1));
     let mut groups = GroupCoordinator::new(GroupConfig::default());
     let mut rejected = 0;

@@ -1,7 +1,9 @@
 //! Arbitrary sequences of heartbeats, to a coordinator whose assignors and writes may fail.
+//!
+//! `mixed_protocols/mod.rs` defines the invariant labels GN-n.
 
-use super::consumers::{SESSION_MS, host};
-use super::host::{GROUP, Host, joining};
+use super::consumers::{SESSION_TIMEOUT_MS, host};
+use super::host::{GROUP, Host, join_heartbeat};
 use kafka_coordination::group::{
     ConsumerHeartbeat, GroupAnswer, GroupConfig, GroupCoordinator, InspectedConsumerMember,
     MemberState, TopicExpression,
@@ -44,7 +46,7 @@ prop_compose! {
             topics,
             expression: regex.map(|text| TopicExpression { text, compiles: text != "(" }),
             assignor,
-            ..joining(member_id, &[])
+            ..join_heartbeat(member_id, &[])
         };
         Step { heartbeat, reports_owned, write_succeeds, pause_ms }
     }
@@ -67,9 +69,10 @@ fn now(host: &mut Host) -> Monotonic {
     now.unwrap()
 }
 
-/// Sends the heartbeat of a step, and checks how the members have changed.
+/// Sends the heartbeat of a step, and checks that a failed write (GN-4) or a rejected request
+/// (GN-5) changes no member, and that only the sender's session is renewed (GN-10, GN-11).
 fn send(host: &mut Host, step: &Step) {
-    let before = members(&mut host.groups);
+    let before = members(&mut host.coordinator);
     let sender = before.iter().find(|member| *member.member_id == *step.heartbeat.member_id);
     let assigned = sender.iter().flat_map(|member| &member.assignment.assigned);
     let owned: Vec<(TopicId, &[i32])> = assigned
@@ -81,17 +84,17 @@ fn send(host: &mut Host, step: &Step) {
         heartbeat.owned = step.reports_owned.then_some(&owned);
     }
     let records = host.log.len();
-    host.max_bytes = if step.write_succeeds { usize::MAX } else { 0 };
+    host.log_max_batch_bytes = if step.write_succeeds { usize::MAX } else { 0 };
     let responses = host.consumer_heartbeat(&heartbeat);
-    host.max_bytes = usize::MAX;
+    host.log_max_batch_bytes = usize::MAX;
     let [GroupAnswer::ConsumerHeartbeat(response)] = &*responses else { panic!("{responses:?}") };
-    let after = members(&mut host.groups);
+    let after = members(&mut host.coordinator);
     if !step.write_succeeds {
         assert_eq!(without_timers(after), without_timers(before), "GN-4");
     } else if response.is_err() {
         assert_eq!((after, host.log.len()), (before, records), "GN-5");
     } else {
-        let end = now(host).saturating_add(SESSION_MS.into());
+        let end = now(host).saturating_add(SESSION_TIMEOUT_MS.into());
         for member in &after {
             let is_renewed =
                 heartbeat.member_epoch >= 0 && *member.member_id == *heartbeat.member_id;
@@ -102,8 +105,8 @@ fn send(host: &mut Host, step: &Step) {
     }
 }
 
-fn check(host: &mut Host, logged: &mut GroupCoordinator) {
-    let live = members(&mut host.groups);
+fn check(host: &mut Host, log_replay: &mut GroupCoordinator) {
+    let live = members(&mut host.coordinator);
     let (now, mut owned, mut instances) = (now(host), BTreeSet::new(), BTreeSet::new());
     for member in &live {
         let assignment = &member.assignment;
@@ -117,30 +120,30 @@ fn check(host: &mut Host, logged: &mut GroupCoordinator) {
         }
     }
     for (key, value) in host.log.drain(..) {
-        logged.replay(&key, value.as_deref()).unwrap();
+        log_replay.replay(&key, value.as_deref()).unwrap();
     }
-    assert_eq!(without_timers(live), members(logged), "GN-3");
+    assert_eq!(without_timers(live), members(log_replay), "GN-3");
 }
 
 proptest! {
     #[test]
     fn the_invariants_hold_for_any_heartbeats(steps in vec(step(), 1..60)) {
-        let (mut host, mut logged) = (host(), GroupCoordinator::new(GroupConfig::default()));
+        let (mut host, mut log_replay) = (host(), GroupCoordinator::new(GroupConfig::default()));
         for step in &steps {
             send(&mut host, step);
-            check(&mut host, &mut logged);
-            let mut left = members(&mut host.groups);
+            check(&mut host, &mut log_replay);
+            let mut surviving_members = members(&mut host.coordinator);
             host.advance(step.pause_ms);
             let now = Some(now(&mut host));
-            left.retain(|it| {
-                let is_late = it.rebalance.is_some() && it.rebalance <= now;
-                it.session > now && (it.assignment.epoch == -2 || !is_late)
+            surviving_members.retain(|it| {
+                let is_revocation_overdue = it.rebalance.is_some() && it.rebalance <= now;
+                it.session > now && (it.assignment.epoch == -2 || !is_revocation_overdue)
             });
             let sessions = |members: Vec<InspectedConsumerMember>| -> Vec<_> {
                 members.into_iter().map(|it| (it.member_id, it.session)).collect()
             };
-            prop_assert_eq!(sessions(members(&mut host.groups)), sessions(left), "GN-10");
-            check(&mut host, &mut logged);
+            prop_assert_eq!(sessions(members(&mut host.coordinator)), sessions(surviving_members), "GN-10");
+            check(&mut host, &mut log_replay);
         }
     }
 }

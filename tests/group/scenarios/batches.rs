@@ -3,12 +3,12 @@
 use super::host::{GROUP, Host, REQUEST, commit};
 use kafka_coordination::group::{GroupAnswer, GroupConfig};
 
-const MAX_BYTES: usize = 2_000;
+const MAX_BATCH_BYTES: usize = 2_000;
 
 fn host() -> Host {
     let config = GroupConfig::default().with_offsets_retention_ms(1_000);
-    let mut host = Host::new(config.with_batch_max_bytes(MAX_BYTES));
-    host.max_bytes = MAX_BYTES;
+    let mut host = Host::new(config.with_batch_max_bytes(MAX_BATCH_BYTES));
+    host.log_max_batch_bytes = MAX_BATCH_BYTES;
     host
 }
 
@@ -21,7 +21,7 @@ fn a_group_whose_tombstones_exceed_a_batch_is_deleted() {
     let responses = host.call(|it, env| it.delete_groups(REQUEST, &[GROUP], env));
     assert_eq!(responses, [GroupAnswer::Delete(vec![(GROUP.into(), Ok(()))])]);
     host.reload();
-    assert_eq!(host.listed(), 0);
+    assert_eq!(host.group_count(), 0);
 }
 
 #[test]
@@ -43,9 +43,9 @@ fn more_groups_expire_than_a_batch_holds() {
         for group in 0..500 {
             host.call(commit(&group.to_string(), 0..offsets));
         }
-        assert_eq!(host.listed(), 500);
+        assert_eq!(host.group_count(), 500);
         host.advance(600_000);
-        assert_eq!(host.listed(), 0, "with {offsets} offsets each");
+        assert_eq!(host.group_count(), 0, "with {offsets} offsets each");
     }
 }
 

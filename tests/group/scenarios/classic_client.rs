@@ -1,6 +1,6 @@
 //! A client for a static member of the classic protocol. Its state comes only from its responses.
 
-use super::host::{GROUP, Host, Partitions, REQUEST, SESSION_MS, assignment, subscription};
+use super::host::{GROUP, Host, Partitions, REQUEST, SESSION_TIMEOUT_MS, assignment, subscription};
 use bytes::Bytes;
 use kafka_coordination::group::{
     ClassicGroupError, GroupAnswer, GroupCoordinator, GroupEffect, GroupEnv, GroupProtocol,
@@ -42,7 +42,7 @@ impl Client {
             instance_id: Some(self.instance_id),
             client_id: "c",
             client_host: "h",
-            session_timeout_ms: SESSION_MS,
+            session_timeout_ms: SESSION_TIMEOUT_MS,
             rebalance_timeout_ms: 60_000,
             protocol_type: self.protocol_type,
             protocols: &protocols.collect::<Vec<_>>(),

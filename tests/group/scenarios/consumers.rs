@@ -1,7 +1,7 @@
 //! Consumer groups with rejected requests, failed writes, faulty assignors and unusual clients.
 
 use super::classic_client::call_without_appending;
-use super::host::{Host, REQUEST, joining};
+use super::host::{Host, REQUEST, join_heartbeat};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::group::assignor::{
     Assignor, AssignorError, GroupAssignment, GroupSpec, UniformAssignor,
@@ -11,16 +11,16 @@ use kafka_coordination::group::{
 };
 use std::sync::Arc;
 
-pub(super) const SESSION_MS: i32 = 45_000;
+pub(super) const SESSION_TIMEOUT_MS: i32 = 45_000;
 
 /// Faulty custom assignors.
-enum Faulty {
+enum FaultyAssignor {
     Failing,
     /// Assigns each member partitions 0 and 1 twice, and a partition of an unknown topic.
     Duplicating,
 }
 
-impl Assignor for Faulty {
+impl Assignor for FaultyAssignor {
     fn name(&self) -> &'static str {
         match self {
             Self::Failing => "failing",
@@ -29,10 +29,10 @@ impl Assignor for Faulty {
     }
 
     fn assign(&self, group: &GroupSpec<'_>) -> Result<GroupAssignment, AssignorError> {
-        let part = [(0, 1), (0, 0), (9, 0), (0, 1), (0, 0)];
+        let partitions = [(0, 1), (0, 0), (9, 0), (0, 1), (0, 0)];
         match self {
             Self::Failing => Err(AssignorError::Failed { reason: "it always does".into() }),
-            Self::Duplicating => Ok(GroupAssignment::new(group.members.iter().map(|_| part))),
+            Self::Duplicating => Ok(GroupAssignment::new(group.members.iter().map(|_| partitions))),
         }
     }
 }
@@ -40,8 +40,8 @@ impl Assignor for Faulty {
 pub(super) fn host() -> Host {
     Host::new(GroupConfig::default().with_consumer_assignors(vec![
         Arc::new(UniformAssignor),
-        Arc::new(Faulty::Failing),
-        Arc::new(Faulty::Duplicating),
+        Arc::new(FaultyAssignor::Failing),
+        Arc::new(FaultyAssignor::Duplicating),
     ]))
 }
 
@@ -61,7 +61,7 @@ fn fail_write(host: &mut Host, write: GroupWriteId) {
 }
 
 const fn static_heartbeat(member_id: &str, member_epoch: i32) -> ConsumerHeartbeat<'_> {
-    ConsumerHeartbeat { instance_id: Some("i"), member_epoch, ..joining(member_id, &["a"]) }
+    ConsumerHeartbeat { instance_id: Some("i"), member_epoch, ..join_heartbeat(member_id, &["a"]) }
 }
 
 /// How many partitions each member owns.
@@ -73,7 +73,7 @@ fn assignment_sizes(host: &mut Host) -> Vec<usize> {
 fn a_static_member_that_left_temporarily_is_removed_when_its_session_expires() {
     let mut host = host();
     host.consumer_heartbeat(&static_heartbeat("m", 0));
-    host.advance(SESSION_MS - 1);
+    host.advance(SESSION_TIMEOUT_MS - 1);
     assert_eq!(send_heartbeat(&mut host, &static_heartbeat("m", -2)), Ok(-2));
     assert_eq!(assignment_sizes(&mut host), [2]);
     host.advance(1);
@@ -83,23 +83,26 @@ fn a_static_member_that_left_temporarily_is_removed_when_its_session_expires() {
 #[test]
 fn a_waiting_member_resumes_from_its_previous_epoch_however_many_responses_are_lost() {
     let mut host = host();
-    host.consumer_heartbeat(&joining("m", &["b"]));
-    host.consumer_heartbeat(&joining("n", &["a"]));
-    let waits = ConsumerHeartbeat { member_epoch: 2, ..joining("m", &["a"]) };
+    host.consumer_heartbeat(&join_heartbeat("m", &["b"]));
+    host.consumer_heartbeat(&join_heartbeat("n", &["a"]));
+    let at_previous_epoch = ConsumerHeartbeat { member_epoch: 2, ..join_heartbeat("m", &["a"]) };
     for _ in 0..4 {
-        assert_eq!(send_heartbeat(&mut host, &waits), Ok(4));
+        assert_eq!(send_heartbeat(&mut host, &at_previous_epoch), Ok(4));
     }
 }
 
 #[test]
 fn a_member_that_fails_to_take_over_an_instance_id_keeps_its_session() {
     let mut host = host();
-    for heartbeat in [joining("m", &["a"]), static_heartbeat("n", 0), static_heartbeat("n", -2)] {
+    for heartbeat in
+        [join_heartbeat("m", &["a"]), static_heartbeat("n", 0), static_heartbeat("n", -2)]
+    {
         host.consumer_heartbeat(&heartbeat);
     }
-    host.advance(SESSION_MS - 1);
-    let fails = ConsumerHeartbeat { assignor: Some("failing"), ..static_heartbeat("m", 0) };
-    assert_eq!(send_heartbeat(&mut host, &fails), Err(ConsumerGroupError::Failed));
+    host.advance(SESSION_TIMEOUT_MS - 1);
+    let with_failing_assignor =
+        ConsumerHeartbeat { assignor: Some("failing"), ..static_heartbeat("m", 0) };
+    assert_eq!(send_heartbeat(&mut host, &with_failing_assignor), Err(ConsumerGroupError::Failed));
     host.advance(1);
     assert_eq!(host.group().members, []);
 }
@@ -107,7 +110,7 @@ fn a_member_that_fails_to_take_over_an_instance_id_keeps_its_session() {
 /// Adds a consumer "m", and a classic member that has one second to send its `SyncGroup`. Returns
 /// the classic member's id.
 fn mixed_group(host: &mut Host) -> Box<str> {
-    host.consumer_heartbeat(&joining("m", &["b"]));
+    host.consumer_heartbeat(&join_heartbeat("m", &["b"]));
     host.rebalance_timeout_ms = 1_000;
     host.join("i", &["a"], &[]);
     host.group().members.into_iter().find(|member| member.is_classic).unwrap().member_id
@@ -117,8 +120,9 @@ fn mixed_group(host: &mut Host) -> Box<str> {
 fn a_classic_member_that_fails_to_change_its_protocol_still_has_to_sync() {
     let mut host = host();
     let id = mixed_group(&mut host);
-    let fails = ConsumerHeartbeat { assignor: Some("failing"), ..joining(&id, &["a"]) };
-    assert_eq!(send_heartbeat(&mut host, &fails), Err(ConsumerGroupError::Failed));
+    let with_failing_assignor =
+        ConsumerHeartbeat { assignor: Some("failing"), ..join_heartbeat(&id, &["a"]) };
+    assert_eq!(send_heartbeat(&mut host, &with_failing_assignor), Err(ConsumerGroupError::Failed));
     host.advance(1_000);
     assert_eq!(host.group().members.len(), 1);
 }
@@ -127,15 +131,15 @@ fn a_classic_member_that_fails_to_change_its_protocol_still_has_to_sync() {
 fn a_member_that_changes_its_protocol_while_it_revokes_has_a_timeout() {
     let mut host = host();
     let id = mixed_group(&mut host);
-    host.consumer_heartbeat(&joining("m", &["a"]));
+    host.consumer_heartbeat(&join_heartbeat("m", &["a"]));
     host.join("i", &["a"], &[("a", &[0, 1])]);
-    let changes = ConsumerHeartbeat {
+    let switches_protocol = ConsumerHeartbeat {
         member_epoch: 3,
         rebalance_timeout_ms: 1_000,
         owned: None,
-        ..joining(&id, &["a"])
+        ..join_heartbeat(&id, &["a"])
     };
-    assert_eq!(send_heartbeat(&mut host, &changes), Ok(3));
+    assert_eq!(send_heartbeat(&mut host, &switches_protocol), Ok(3));
     host.advance(1_000);
     assert_eq!(host.group().members.len(), 1);
 }
@@ -144,18 +148,18 @@ fn a_member_that_changes_its_protocol_while_it_revokes_has_a_timeout() {
 fn a_topic_that_grows_during_a_rolled_back_leave_of_its_last_subscriber_is_assigned() {
     for has_classic_member in [false, true] {
         let mut host = host();
-        host.consumer_heartbeat(&joining("m", &["a"]));
+        host.consumer_heartbeat(&join_heartbeat("m", &["a"]));
         if has_classic_member {
             // The group is downgraded until the rollback.
             host.join("i", &["b"], &[]);
         }
-        let leaves = ConsumerHeartbeat { member_epoch: -1, ..joining("m", &[]) };
+        let leave_request = ConsumerHeartbeat { member_epoch: -1, ..join_heartbeat("m", &[]) };
         let write = call_without_appending(&mut host, |it, env| {
-            it.consumer_heartbeat(REQUEST, &leaves, env);
+            it.consumer_heartbeat(REQUEST, &leave_request, env);
         });
         host.add_partition();
         fail_write(&mut host, write);
-        host.consumer_heartbeat(&joining("m", &["a"]));
+        host.consumer_heartbeat(&join_heartbeat("m", &["a"]));
         assert!(assignment_sizes(&mut host).contains(&3), "{:?}", host.group());
     }
 }
@@ -163,15 +167,16 @@ fn a_topic_that_grows_during_a_rolled_back_leave_of_its_last_subscriber_is_assig
 #[test]
 fn an_empty_group_expires_after_a_rolled_back_join() {
     let mut host = host();
-    let joins = joining("m", &["a"]);
-    host.consumer_heartbeat(&joins);
-    host.consumer_heartbeat(&ConsumerHeartbeat { member_epoch: -1, ..joins });
-    let write =
-        call_without_appending(&mut host, |it, env| it.consumer_heartbeat(REQUEST, &joins, env));
+    let join_request = join_heartbeat("m", &["a"]);
+    host.consumer_heartbeat(&join_request);
+    host.consumer_heartbeat(&ConsumerHeartbeat { member_epoch: -1, ..join_request });
+    let write = call_without_appending(&mut host, |it, env| {
+        it.consumer_heartbeat(REQUEST, &join_request, env);
+    });
     host.call(|it, env| it.inspect().sweep(env));
     fail_write(&mut host, write);
     host.advance(600_000);
-    assert_eq!(host.listed(), 0);
+    assert_eq!(host.group_count(), 0);
 }
 
 #[test]
@@ -179,7 +184,7 @@ fn a_partition_that_an_assignor_names_twice_is_assigned_once() {
     let mut host = host();
     host.consumer_heartbeat(&ConsumerHeartbeat {
         assignor: Some("sloppy"),
-        ..joining("m", &["a"])
+        ..join_heartbeat("m", &["a"])
     });
     assert_eq!(assignment_sizes(&mut host), [2]);
 }
@@ -189,13 +194,13 @@ fn a_partition_that_an_assignor_names_twice_is_assigned_once() {
 fn strings_too_long_for_a_member_record_are_rejected() {
     for (length, result) in [(32_767, Ok(())), (32_768, Err(ConsumerGroupError::Failed))] {
         let string = &*"x".repeat(length);
-        let (topics, joins) = (["a", string], joining("m", &["a"]));
+        let (topics, join_request) = (["a", string], join_heartbeat("m", &["a"]));
         for heartbeat in [
-            ConsumerHeartbeat { instance_id: Some(string), ..joins },
-            ConsumerHeartbeat { rack_id: Some(string), ..joins },
-            ConsumerHeartbeat { client_id: string, ..joins },
-            ConsumerHeartbeat { client_host: string, ..joins },
-            ConsumerHeartbeat { topics: Some(&topics), ..joins },
+            ConsumerHeartbeat { instance_id: Some(string), ..join_request },
+            ConsumerHeartbeat { rack_id: Some(string), ..join_request },
+            ConsumerHeartbeat { client_id: string, ..join_request },
+            ConsumerHeartbeat { client_host: string, ..join_request },
+            ConsumerHeartbeat { topics: Some(&topics), ..join_request },
         ] {
             let mut host = host();
             assert_eq!(send_heartbeat(&mut host, &heartbeat).map(drop), result);

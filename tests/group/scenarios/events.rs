@@ -1,16 +1,17 @@
 //! The `tracing` events of the group coordinator.
 
-use super::host::{GROUP, Host, SESSION_MS, joining};
+use super::host::{GROUP, Host, SESSION_TIMEOUT_MS, join_heartbeat};
 use super::requests::offset;
 use crate::events::events;
 use kafka_coordination::group::{ConsumerHeartbeat, GroupConfig};
 
 /// Asserts that the expected events occur in this order. `*` matches any string.
 fn assert_events(events: &[String], expected: &[&str]) {
-    let mut rest = events.iter();
+    let mut remaining_events = events.iter();
     for pattern in expected {
         let (start, end) = pattern.split_once('*').unwrap_or((pattern, ""));
-        let is_found = rest.any(|event| event.starts_with(start) && event.ends_with(end));
+        let is_found =
+            remaining_events.any(|event| event.starts_with(start) && event.ends_with(end));
         assert!(is_found, "{pattern} is not in {events:#?}");
     }
 }
@@ -22,7 +23,7 @@ fn a_classic_rebalance_is_logged_with_its_reason() {
         host.join("i", &["a"], &[]);
         host.advance(3_000);
         host.sync("i", &[("a", &[0, 1])]);
-        host.advance(SESSION_MS);
+        host.advance(SESSION_TIMEOUT_MS);
     });
     let expected = [
         r#"INFO preparing a rebalance group="g" generation=0 reason="a new member has joined""#,
@@ -40,9 +41,9 @@ fn rejected_commits_and_deleted_offsets_are_logged_but_successful_commits_are_no
     let config = GroupConfig::default().with_groups_max(1).with_offsets_retention_ms(1);
     let mut host = Host::new(config);
     let offsets = [offset("a", 0), offset("a", 1), offset("b", 0)];
-    assert_eq!(events(|| _ = host.commit_to(GROUP, None, &offsets)), [""; 0]);
+    assert_eq!(events(|| _ = host.commit_offsets(GROUP, None, &offsets)), [""; 0]);
     let events = events(|| {
-        host.commit_to("other", None, &offsets);
+        host.commit_offsets("other", None, &offsets);
         host.delete_topic("b");
         host.advance(600_000);
     });
@@ -58,10 +59,10 @@ fn rejected_commits_and_deleted_offsets_are_logged_but_successful_commits_are_no
 #[test]
 fn a_failed_write_and_a_skipped_record_are_warnings() {
     let mut host = Host::new(GroupConfig::default());
-    host.writes_left = 0;
+    host.writes_until_failure = 0;
     host.log.push((vec![0, 99], None));
     let events = events(|| {
-        host.commit_to(GROUP, None, &[offset("a", 0)]);
+        host.commit_offsets(GROUP, None, &[offset("a", 0)]);
         host.reload();
     });
     let expected = [
@@ -76,13 +77,19 @@ fn a_consumer_group_logs_its_rebalances_fenced_members_and_migrations() {
     let mut host = Host::new(GroupConfig::default());
     let events = events(|| {
         host.join("i", &["a"], &[]);
-        host.consumer_heartbeat(&joining("m", &["a"]));
-        host.consumer_heartbeat(&ConsumerHeartbeat { member_epoch: 9, ..joining("m", &["a"]) });
+        host.consumer_heartbeat(&join_heartbeat("m", &["a"]));
+        host.consumer_heartbeat(&ConsumerHeartbeat {
+            member_epoch: 9,
+            ..join_heartbeat("m", &["a"])
+        });
         host.add_partition();
-        host.consumer_heartbeat(&joining("m", &["a"]));
-        host.advance(SESSION_MS);
+        host.consumer_heartbeat(&join_heartbeat("m", &["a"]));
+        host.advance(SESSION_TIMEOUT_MS);
         host.join("i", &["a"], &[]);
-        host.consumer_heartbeat(&ConsumerHeartbeat { member_epoch: -1, ..joining("m", &["a"]) });
+        host.consumer_heartbeat(&ConsumerHeartbeat {
+            member_epoch: -1,
+            ..join_heartbeat("m", &["a"])
+        });
     });
     let expected = [
         r#"INFO upgrade to a consumer group group="g" epoch=1 members=1"#,

@@ -1,28 +1,28 @@
 //! A new coordinator whose log is not fully committed, and topics that were deleted meanwhile.
 
-use super::host::{GROUP, Host, SESSION_MS};
+use super::host::{GROUP, Host, SESSION_TIMEOUT_MS};
 use super::requests::offset;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::group::offsets::OffsetToCommit;
 use kafka_coordination::group::{GroupConfig, GroupCoordinator};
 
-const LOADING: ErrorCode = ErrorCode::CoordinatorLoadInProgress;
+const LOAD_IN_PROGRESS: ErrorCode = ErrorCode::CoordinatorLoadInProgress;
 
 #[test]
 fn nothing_is_served_until_the_loaded_log_is_committed() {
     let mut host = Host::new(GroupConfig::default());
-    host.commit_to(GROUP, None, &[offset("a", 0)]);
+    host.commit_offsets(GROUP, None, &[offset("a", 0)]);
     host.join_consumer(GROUP, "m", &["a"]);
     let (end, writes) = (host.log.len() as i64, host.writes);
     host.replay(GroupConfig::default());
     host.call(|it, env| it.loaded_at(end, 1, env));
     for high_watermark in [1, end - 1] {
         host.call(|it, env| it.committed(high_watermark, env));
-        assert_eq!(host.fetch(GROUP, None).map_err(|error| error.code()), Err(LOADING));
-        assert_eq!(host.join_consumer(GROUP, "m", &["a"]), LOADING);
-        host.advance(10 * SESSION_MS);
+        assert_eq!(host.fetch(GROUP, None).map_err(|error| error.code()), Err(LOAD_IN_PROGRESS));
+        assert_eq!(host.join_consumer(GROUP, "m", &["a"]), LOAD_IN_PROGRESS);
+        host.advance(10 * SESSION_TIMEOUT_MS);
     }
-    host.groups.replay(&host.log[0].0, None).unwrap();
+    host.coordinator.replay(&host.log[0].0, None).unwrap();
     host.call(|it, env| it.committed(end, env));
     assert_eq!(host.fetch(GROUP, None), Ok(vec![0]), "a record after the load is ignored");
     assert_eq!((host.group().members.len(), host.writes), (1, writes), "no session has expired");
@@ -46,7 +46,7 @@ fn a_closed_coordinator_stays_closed_when_the_high_watermark_advances() {
 fn host_with_offset() -> Host {
     let mut host = Host::new(GroupConfig::default());
     let topic_id = host.create_topic("t", 2);
-    host.commit_to(GROUP, None, &[OffsetToCommit { topic_id, ..offset("t", 0) }]);
+    host.commit_offsets(GROUP, None, &[OffsetToCommit { topic_id, ..offset("t", 0) }]);
     assert_eq!(host.fetch(GROUP, None), Ok(vec![0]));
     host
 }
@@ -58,18 +58,18 @@ fn offsets_of_a_topic_that_is_deleted_during_the_load_are_deleted_after_it() {
     host.delete_topic("t");
     host.call(GroupCoordinator::loaded);
     host.reload();
-    assert_eq!(host.groups.stats().offsets, 0);
+    assert_eq!(host.coordinator.stats().offsets, 0);
 }
 
 #[test]
 fn offsets_of_a_deleted_topic_are_hidden_and_a_failed_deletion_is_retried() {
     let mut host = host_with_offset();
-    host.writes_left = 0;
+    host.writes_until_failure = 0;
     host.create_topic("t", 2);
-    assert_eq!((host.groups.stats().offsets, host.fetch(GROUP, None)), (1, Ok(vec![])));
+    assert_eq!((host.coordinator.stats().offsets, host.fetch(GROUP, None)), (1, Ok(vec![])));
     host.advance(600_000);
-    host.writes_left = usize::MAX;
-    host.commit_to(GROUP, None, &[offset("t", 1)]);
+    host.writes_until_failure = usize::MAX;
+    host.commit_offsets(GROUP, None, &[offset("t", 1)]);
     host.advance(600_000);
-    assert_eq!((host.groups.stats().offsets, host.fetch(GROUP, None)), (1, Ok(vec![1])));
+    assert_eq!((host.coordinator.stats().offsets, host.fetch(GROUP, None)), (1, Ok(vec![1])));
 }

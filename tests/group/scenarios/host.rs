@@ -1,5 +1,5 @@
-//! A test host, which plays the broker: it runs a coordinator, and has a log that rejects oversized
-//! batches, as Kafka's does.
+//! A test host, which stands in for the broker: it runs a coordinator, and has a log that rejects
+//! oversized batches, as Kafka's log does.
 
 use bytes::Bytes;
 use kafka_coordination::group::offsets::{
@@ -17,25 +17,25 @@ use kafka_coordination::{ErrorCode, Monotonic, RequestId, SeededRandom, Timestam
 
 pub(super) const GROUP: &str = "g";
 pub(super) const REQUEST: RequestId = RequestId(1);
-pub(super) const SESSION_MS: i32 = 10_000;
+pub(super) const SESSION_TIMEOUT_MS: i32 = 10_000;
 
 /// Partitions by topic.
 pub(super) type Partitions<'a> = &'a [(&'a str, &'a [i32])];
 
 pub(super) struct Host {
     config: GroupConfig,
-    pub(super) groups: GroupCoordinator,
+    pub(super) coordinator: GroupCoordinator,
     /// The topics "a" and "b", with two partitions each.
     image: ClusterImage,
     random: SeededRandom,
     now: i64,
     pub(super) log: Vec<(Vec<u8>, Option<Vec<u8>>)>,
     /// The largest batch that the log accepts.
-    pub(super) max_bytes: usize,
-    pub(super) replicates: bool,
+    pub(super) log_max_batch_bytes: usize,
+    pub(super) advances_high_watermark: bool,
     /// How many more writes succeed before writes fail with `NOT_ENOUGH_REPLICAS`.
-    pub(super) writes_left: usize,
-    /// How many writes and resolutions of regular expressions the coordinator has requested.
+    pub(super) writes_until_failure: usize,
+    /// How many writes and regex resolutions the coordinator has requested.
     pub(super) writes: usize,
     pub(super) resolutions: usize,
     /// The rebalance timeout that classic members send.
@@ -50,15 +50,15 @@ impl Host {
             delta.create_topic(id, name).add_partition(id, 0, &[1]).add_partition(id, 1, &[1]);
         }
         let mut host = Self {
-            groups: GroupCoordinator::new(config.clone()),
+            coordinator: GroupCoordinator::new(config.clone()),
             config,
             image: ClusterImage::new(),
             random: SeededRandom::new(1),
             now: 1_000,
             log: Vec::new(),
-            max_bytes: usize::MAX,
-            replicates: true,
-            writes_left: usize::MAX,
+            log_max_batch_bytes: usize::MAX,
+            advances_high_watermark: true,
+            writes_until_failure: usize::MAX,
             writes: 0,
             resolutions: 0,
             rebalance_timeout_ms: 60_000,
@@ -79,25 +79,25 @@ impl Host {
             image: &self.image,
             random: &mut self.random,
         };
-        call(&mut self.groups, env);
+        call(&mut self.coordinator, env);
         let mut responses = Vec::new();
-        while let Some(effect) = self.groups.poll_effect() {
+        while let Some(effect) = self.coordinator.poll_effect() {
             self.writes += usize::from(matches!(effect, GroupEffect::Append(_)));
             match effect {
-                GroupEffect::Append(write) if self.writes_left == 0 => {
-                    self.groups.appended(write.id(), Err(ErrorCode::NotEnoughReplicas), env);
+                GroupEffect::Append(write) if self.writes_until_failure == 0 => {
+                    self.coordinator.appended(write.id(), Err(ErrorCode::NotEnoughReplicas), env);
                 }
-                GroupEffect::Append(write) if batch_bytes(&write) > self.max_bytes => {
-                    self.groups.appended(write.id(), Err(ErrorCode::MessageTooLarge), env);
+                GroupEffect::Append(write) if batch_bytes(&write) > self.log_max_batch_bytes => {
+                    self.coordinator.appended(write.id(), Err(ErrorCode::MessageTooLarge), env);
                 }
                 GroupEffect::Append(write) => {
-                    self.writes_left -= 1;
-                    self.groups.appended(write.id(), Ok(self.log.len() as i64), env);
+                    self.writes_until_failure -= 1;
+                    self.coordinator.appended(write.id(), Ok(self.log.len() as i64), env);
                     for (key, value) in write.records() {
                         self.log.push((key.into(), value.map(Into::into)));
                     }
-                    if self.replicates {
-                        self.groups.committed(self.log.len() as i64, env);
+                    if self.advances_high_watermark {
+                        self.coordinator.committed(self.log.len() as i64, env);
                     }
                 }
                 GroupEffect::Answer { answer: response, .. } => responses.push(response),
@@ -110,7 +110,9 @@ impl Host {
     /// Advances the clock, and fires each timer at its deadline.
     pub(super) fn advance(&mut self, ms: i32) {
         let end_ms = self.now + i64::from(ms);
-        while let Some(due) = self.groups.next_deadline().filter(|due| due.as_millis() <= end_ms) {
+        while let Some(due) =
+            self.coordinator.next_deadline().filter(|due| due.as_millis() <= end_ms)
+        {
             self.now = self.now.max(due.as_millis());
             self.call(GroupCoordinator::handle_timeout);
         }
@@ -150,28 +152,29 @@ impl Host {
 
     /// Replays the log into a new coordinator, without finishing the load.
     pub(super) fn replay(&mut self, config: GroupConfig) {
-        self.groups = GroupCoordinator::new(config);
+        self.coordinator = GroupCoordinator::new(config);
         for (key, value) in &self.log {
-            self.groups.replay(key, value.as_deref()).unwrap();
+            self.coordinator.replay(key, value.as_deref()).unwrap();
         }
     }
 
     /// Loads the log into a new coordinator. Returns the number of rejected records.
     pub(super) fn reload(&mut self) -> usize {
-        self.groups = GroupCoordinator::new(self.config.clone());
-        let results = self.log.iter().map(|(key, value)| self.groups.replay(key, value.as_deref()));
+        self.coordinator = GroupCoordinator::new(self.config.clone());
+        let results =
+            self.log.iter().map(|(key, value)| self.coordinator.replay(key, value.as_deref()));
         let rejected = results.filter(Result::is_err).count();
         self.call(GroupCoordinator::loaded);
         rejected
     }
 
-    pub(super) fn listed(&self) -> usize {
-        self.groups.list(&GroupFilter::default()).unwrap().count()
+    pub(super) fn group_count(&self) -> usize {
+        self.coordinator.list(&GroupFilter::default()).unwrap().count()
     }
 
     /// Describes the consumer group, including uncommitted state.
     pub(super) fn group(&mut self) -> ConsumerGroupDescription {
-        self.groups.inspect().consumer_group(GROUP, &self.image).unwrap()
+        self.coordinator.inspect().consumer_group(GROUP, &self.image).unwrap()
     }
 
     pub(super) fn consumer_heartbeat(
@@ -181,8 +184,8 @@ impl Host {
         self.call(|it, env| it.consumer_heartbeat(REQUEST, heartbeat, env))
     }
 
-    /// Fetches all replicated offsets of a group, optionally with a member id and epoch. Returns
-    /// their partitions.
+    /// Fetches all offsets of a group that are below the high watermark, optionally with a member
+    /// id and epoch. Returns their partitions.
     pub(super) fn fetch(
         &mut self,
         group_id: &str,
@@ -201,7 +204,7 @@ impl Host {
 
     /// The id of a static member, and its generation or epoch.
     fn classic_member(&mut self, instance_id: &str) -> Option<(String, i32)> {
-        let inspect = self.groups.inspect();
+        let inspect = self.coordinator.inspect();
         if let Some(group) = inspect.classic().next() {
             let member = group.members.iter().find(|it| it.instance_id == Some(instance_id))?;
             return Some((member.member_id.into(), group.generation));
@@ -222,7 +225,7 @@ impl Host {
             instance_id: Some(instance_id),
             client_id: "c",
             client_host: "h",
-            session_timeout_ms: SESSION_MS,
+            session_timeout_ms: SESSION_TIMEOUT_MS,
             rebalance_timeout_ms: self.rebalance_timeout_ms,
             protocol_type: "consumer",
             protocols: &[GroupProtocol { name: "sticky", metadata: &metadata }],
@@ -293,7 +296,7 @@ fn batch_bytes(write: &GroupWrite) -> usize {
 }
 
 /// The heartbeat with which a consumer joins.
-pub(super) const fn joining<'a>(
+pub(super) const fn join_heartbeat<'a>(
     member_id: &'a str,
     topics: &'a [&'a str],
 ) -> ConsumerHeartbeat<'a> {

@@ -1,8 +1,8 @@
 //! Groups whose records exceed the maximum batch size, and the backoff after such failures.
 
 use super::classic_client::Client;
-use super::host::{GROUP, Host, Partitions, REQUEST, SESSION_MS, joining};
-use super::requests::{borrowed, code, names};
+use super::host::{GROUP, Host, Partitions, REQUEST, SESSION_TIMEOUT_MS, join_heartbeat};
+use super::requests::{as_strs, error_code, names};
 use kafka_coordination::group::{
     ClassicGroupError, ConsumerGroupError, ConsumerGroupState, ConsumerHeartbeat, GroupAnswer,
     GroupConfig, LeaveGroup, LeavingMember,
@@ -10,12 +10,12 @@ use kafka_coordination::group::{
 use kafka_coordination::{ErrorCode, TopicIdPartition};
 use std::collections::BTreeSet;
 
-const MAX_BYTES: usize = 2_000;
+const MAX_BATCH_BYTES: usize = 2_000;
 const TOPICS: &[&str] = &["a", "wide"];
 
 fn host() -> Host {
-    let mut host = Host::new(GroupConfig::default().with_batch_max_bytes(MAX_BYTES));
-    host.max_bytes = MAX_BYTES;
+    let mut host = Host::new(GroupConfig::default().with_batch_max_bytes(MAX_BATCH_BYTES));
+    host.log_max_batch_bytes = MAX_BATCH_BYTES;
     host
 }
 
@@ -29,7 +29,7 @@ fn count_target_partitions(host: &mut Host) -> usize {
 
 /// Creates a group of 20 members, whose target assignments have 2002 partitions in total and need
 /// several batches.
-fn wide_group() -> Host {
+fn group_with_many_partitions() -> Host {
     let mut host = host();
     for member in 0..20 {
         host.join_consumer(GROUP, &member.to_string(), TOPICS);
@@ -41,7 +41,7 @@ fn wide_group() -> Host {
 
 #[test]
 fn an_assignment_that_exceeds_a_batch_is_split() {
-    let mut host = wide_group();
+    let mut host = group_with_many_partitions();
     assert_eq!(count_target_partitions(&mut host), 2_002);
     for member in (0..20).chain(0..20) {
         assert_eq!(host.join_consumer(GROUP, &member.to_string(), TOPICS), ErrorCode::None);
@@ -51,16 +51,16 @@ fn an_assignment_that_exceeds_a_batch_is_split() {
 
 #[test]
 fn a_split_assignment_recovers_from_a_failure_after_any_batch() {
-    let mut complete = wide_group();
+    let mut complete = group_with_many_partitions();
     let before = complete.writes;
     complete.join_consumer(GROUP, "00", TOPICS);
     let batches = complete.writes - before;
     assert!(batches > 3, "{batches} batches");
     for successful_writes in 0..batches {
-        let mut host = wide_group();
-        host.writes_left = successful_writes;
+        let mut host = group_with_many_partitions();
+        host.writes_until_failure = successful_writes;
         assert_eq!(host.join_consumer(GROUP, "00", TOPICS), ErrorCode::CoordinatorNotAvailable);
-        host.writes_left = usize::MAX;
+        host.writes_until_failure = usize::MAX;
         let live = host.group();
         count_target_partitions(&mut host);
         host.reload();
@@ -77,14 +77,14 @@ fn an_oversized_target_assignment_is_not_recomputed_with_each_heartbeat() {
     host.join_consumer(GROUP, "m", TOPICS);
     host.create_topic("wide", 2_000);
     let too_large = GroupAnswer::ConsumerHeartbeat(Err(ConsumerGroupError::TooLarge));
-    assert_eq!(host.consumer_heartbeat(&joining("m", TOPICS)), [too_large]);
+    assert_eq!(host.consumer_heartbeat(&join_heartbeat("m", TOPICS)), [too_large]);
     let writes = host.writes;
     for _ in 0..10 {
         host.advance(300);
         assert_eq!(host.join_consumer(GROUP, "m", TOPICS), ErrorCode::None);
     }
     assert_eq!(host.writes, writes);
-    host.max_bytes = usize::MAX;
+    host.log_max_batch_bytes = usize::MAX;
     host.advance(2_000);
     host.join_consumer(GROUP, "m", TOPICS);
     assert_eq!(count_target_partitions(&mut host), 2_002);
@@ -97,10 +97,13 @@ fn an_oversized_upgrade_fails_and_is_not_retried_immediately() {
         host.join(&member.to_string(), &["a"], &[]);
     }
     let too_large = GroupAnswer::ConsumerHeartbeat(Err(ConsumerGroupError::TooLarge));
-    assert_eq!(host.consumer_heartbeat(&joining("m", &["a"])).pop(), Some(too_large.clone()));
+    assert_eq!(
+        host.consumer_heartbeat(&join_heartbeat("m", &["a"])).pop(),
+        Some(too_large.clone())
+    );
     let writes = host.writes;
-    assert_eq!(host.consumer_heartbeat(&joining("m", &["a"])), [too_large]);
-    assert_eq!((host.writes, host.groups.stats().members), (writes, 20));
+    assert_eq!(host.consumer_heartbeat(&join_heartbeat("m", &["a"])), [too_large]);
+    assert_eq!((host.writes, host.coordinator.stats().members), (writes, 20));
 }
 
 #[test]
@@ -111,7 +114,7 @@ fn the_last_consumer_is_removed_although_the_downgrade_exceeds_a_batch() {
         for member in 0..20 {
             host.join(&member.to_string(), &["a"], &[]);
         }
-        host.advance(SESSION_MS / 2);
+        host.advance(SESSION_TIMEOUT_MS / 2);
     }
     let group = host.group();
     assert_eq!(group.members.len(), 20);
@@ -124,7 +127,7 @@ fn the_topics_of_many_regular_expressions_are_split() {
     let mut host = host();
     let regexes = names("regex", 10);
     let topics: Vec<_> = regexes.iter().map(|regex| names(regex, 50)).collect();
-    let topics: Vec<_> = topics.iter().map(|names| borrowed(names)).collect();
+    let topics: Vec<_> = topics.iter().map(|names| as_strs(names)).collect();
     for regex in &regexes {
         host.join_with_regex(GROUP, regex, regex);
     }
@@ -142,17 +145,17 @@ fn a_failed_resolution_is_retried_after_ten_seconds() {
     let failures: [&dyn Fn(&mut Host); 3] = [
         &|host| _ = host.call(|it, env| it.resolved(GROUP, None, env)),
         &|host| host.resolve(GROUP, &[]),
-        &|host| host.resolve(GROUP, &[("t.*", &borrowed(&topics))]),
+        &|host| host.resolve(GROUP, &[("t.*", &as_strs(&topics))]),
     ];
     for fail in failures {
         let mut host = host();
         host.join_with_regex(GROUP, "m", "t.*");
         fail(&mut host);
         let member_epoch = host.group().members[0].epoch;
-        let heartbeat = ConsumerHeartbeat { member_epoch, ..joining("m", &[]) };
+        let heartbeat = ConsumerHeartbeat { member_epoch, ..join_heartbeat("m", &[]) };
         for second in 1..=10 {
             host.advance(1_000);
-            assert_eq!(code(&host.consumer_heartbeat(&heartbeat)), ErrorCode::None);
+            assert_eq!(error_code(&host.consumer_heartbeat(&heartbeat)), ErrorCode::None);
             assert_eq!(host.resolutions, if second < 10 { 1 } else { 2 });
         }
     }
@@ -162,7 +165,7 @@ fn a_failed_resolution_is_retried_after_ten_seconds() {
 fn an_oversized_regex_resolution_neither_blocks_nor_rebalances_the_others() {
     let mut host = host();
     let topics = names("t", 1_000);
-    let resolved = [("a", &["a"][..]), ("t.*", &borrowed(&topics)), ("z|b", &["b"])];
+    let resolved = [("a", &["a"][..]), ("t.*", &as_strs(&topics)), ("z|b", &["b"])];
     let join_all = |host: &mut Host| {
         for (regex, _) in resolved {
             assert_eq!(host.join_with_regex(GROUP, regex, regex), ErrorCode::None);
@@ -210,66 +213,66 @@ fn assign(host: &mut Host, clients: &[Client], each: Partitions<'_>) -> Result<(
     clients[0].sync(host, &assignments).map(drop).map_err(|error| error.code())
 }
 
-const ONE: Partitions<'_> = &[("a", &[0])];
+const ONE_PARTITION: Partitions<'_> = &[("a", &[0])];
 
 #[test]
 fn a_classic_group_that_exceeds_a_batch_continues_without_its_newest_members() {
     let mut host = host();
     let mut clients = classic_group(&mut host, 24);
-    assert_eq!(assign(&mut host, &clients, ONE), Err(ErrorCode::RebalanceInProgress));
-    let kept = host.groups.stats().members as usize;
+    assert_eq!(assign(&mut host, &clients, ONE_PARTITION), Err(ErrorCode::RebalanceInProgress));
+    let kept = host.coordinator.stats().members as usize;
     assert!((14..24).contains(&kept), "{kept}");
     for mut removed in clients.split_off(kept) {
         assert_eq!(removed.heartbeat(&mut host), Err(ClassicGroupError::UnknownMember));
         removed.member_id.clear();
-        assert_eq!(code(&removed.join(&mut host)), ErrorCode::GroupMaxSizeReached);
+        assert_eq!(error_code(&removed.join(&mut host)), ErrorCode::GroupMaxSizeReached);
     }
     rejoin(&mut host, &mut clients);
-    assert_eq!(assign(&mut host, &clients, ONE), Ok(()));
+    assert_eq!(assign(&mut host, &clients, ONE_PARTITION), Ok(()));
 
     let mut restarted = Client::new("i-1", &["a"]);
-    assert_eq!(code(&restarted.join(&mut host)), ErrorCode::None);
+    assert_eq!(error_code(&restarted.join(&mut host)), ErrorCode::None);
     let mut new = Client::new("i-99", &["a"]);
-    assert_eq!(code(&new.join(&mut host)), ErrorCode::GroupMaxSizeReached);
+    assert_eq!(error_code(&new.join(&mut host)), ErrorCode::GroupMaxSizeReached);
     assert_eq!(clients[0].heartbeat(&mut host), Ok(()));
     leave(&mut host, &names("i", 2));
-    assert_eq!(code(&new.join(&mut host)), ErrorCode::None);
+    assert_eq!(error_code(&new.join(&mut host)), ErrorCode::None);
 }
 
 #[test]
 fn a_classic_member_whose_metadata_outgrows_a_batch_is_removed_alone() {
     let mut host = host();
     let mut clients = classic_group(&mut host, 4);
-    assert_eq!(assign(&mut host, &clients, ONE), Ok(()));
-    clients[0].metadata = vec![0; MAX_BYTES].into();
+    assert_eq!(assign(&mut host, &clients, ONE_PARTITION), Ok(()));
+    clients[0].metadata = vec![0; MAX_BATCH_BYTES].into();
     rejoin(&mut host, &mut clients);
-    assert_eq!(assign(&mut host, &clients, ONE), Err(ErrorCode::GroupMaxSizeReached));
+    assert_eq!(assign(&mut host, &clients, ONE_PARTITION), Err(ErrorCode::GroupMaxSizeReached));
     let mut large = clients.remove(0);
     large.member_id.clear();
-    assert_eq!(code(&large.join(&mut host)), ErrorCode::GroupMaxSizeReached);
+    assert_eq!(error_code(&large.join(&mut host)), ErrorCode::GroupMaxSizeReached);
     clients.insert(1, Client::new("new", &["a"]));
     rejoin(&mut host, &mut clients);
-    assert_eq!(assign(&mut host, &clients, ONE), Ok(()));
-    assert_eq!(host.groups.stats().members, 4);
+    assert_eq!(assign(&mut host, &clients, ONE_PARTITION), Ok(()));
+    assert_eq!(host.coordinator.stats().members, 4);
 }
 
 #[test]
 fn an_oversized_classic_assignment_is_rejected_and_the_group_recovers() {
     let mut host = host();
     let clients = classic_group(&mut host, 1);
-    let wide = [("a", &[0; MAX_BYTES][..])];
-    assert_eq!(assign(&mut host, &clients, &wide), Err(ErrorCode::GroupMaxSizeReached));
+    let oversized = [("a", &[0; MAX_BATCH_BYTES][..])];
+    assert_eq!(assign(&mut host, &clients, &oversized), Err(ErrorCode::GroupMaxSizeReached));
     let clients = classic_group(&mut host, 1);
-    assert_eq!(assign(&mut host, &clients, ONE), Ok(()));
+    assert_eq!(assign(&mut host, &clients, ONE_PARTITION), Ok(()));
 }
 
 #[test]
 fn a_classic_group_may_exceed_the_batch_size_if_the_write_succeeds() {
     let mut host = host();
-    host.max_bytes = usize::MAX;
+    host.log_max_batch_bytes = usize::MAX;
     let clients = classic_group(&mut host, 24);
-    assert_eq!(assign(&mut host, &clients, ONE), Ok(()));
-    assert_eq!(code(&Client::new("new", &["a"]).join(&mut host)), ErrorCode::None);
+    assert_eq!(assign(&mut host, &clients, ONE_PARTITION), Ok(()));
+    assert_eq!(error_code(&Client::new("new", &["a"]).join(&mut host)), ErrorCode::None);
 }
 
 /// An administrator removes static members. Returns whether all have left.
@@ -290,13 +293,13 @@ fn an_oversized_leave_is_split_and_recovers_from_a_failure_after_any_batch() {
         for id in &ids {
             host.consumer_heartbeat(&ConsumerHeartbeat {
                 instance_id: Some(id),
-                ..joining(id, &["a"])
+                ..join_heartbeat(id, &["a"])
             });
         }
         host.join("classic", &["a"], &[]);
-        host.writes_left = successful_writes;
+        host.writes_until_failure = successful_writes;
         let has_left = leave(&mut host, &ids);
-        host.writes_left = usize::MAX;
+        host.writes_until_failure = usize::MAX;
         let live = host.group();
         host.reload();
         assert_eq!(host.group(), live, "after {successful_writes} batches");
@@ -316,7 +319,7 @@ fn an_oversized_leave_is_split_and_recovers_from_a_failure_after_any_batch() {
 fn a_regex_beyond_the_memory_limit_neither_blocks_nor_rebalances_the_others() {
     let mut host = Host::new(GroupConfig::default().with_bytes_max(100_000));
     let topics = names("t", 2_000);
-    let resolved = [("a", &["a"][..]), ("t.*", &borrowed(&topics)), ("z|b", &["b"])];
+    let resolved = [("a", &["a"][..]), ("t.*", &as_strs(&topics)), ("z|b", &["b"])];
     let mut epochs = Vec::new();
     for round in 0..4 {
         for (regex, _) in resolved {
@@ -327,7 +330,7 @@ fn a_regex_beyond_the_memory_limit_neither_blocks_nor_rebalances_the_others() {
             epochs.push(host.group().epoch);
         }
         host.resolve(GROUP, &resolved);
-        assert!(host.groups.stats().bytes < 100_000);
+        assert!(host.coordinator.stats().bytes < 100_000);
         host.advance(10_001);
     }
     assert_eq!(epochs, [epochs[0]; 3]);

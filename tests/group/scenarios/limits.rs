@@ -1,8 +1,8 @@
 //! Resource limits: new state is rejected at a limit, and existing groups keep working.
 
 use super::classic_client::Client;
-use super::host::{GROUP, Host, REQUEST, SESSION_MS, joining};
-use super::requests::{borrowed, code, names, offset};
+use super::host::{GROUP, Host, REQUEST, SESSION_TIMEOUT_MS, join_heartbeat};
+use super::requests::{as_strs, error_code, names, offset};
 use bytes::Bytes;
 use kafka_coordination::ErrorCode;
 use kafka_coordination::group::offsets::{OffsetToCommit, OffsetsAnswer, Producer, TransactionEnd};
@@ -11,9 +11,9 @@ use kafka_coordination::group::{
     GroupCoordinator, TopicExpression,
 };
 
-const OK: ErrorCode = ErrorCode::None;
-const FULL: ErrorCode = ErrorCode::GroupMaxSizeReached;
-const POLICY: ErrorCode = ErrorCode::PolicyViolation;
+const NO_ERROR: ErrorCode = ErrorCode::None;
+const GROUP_MAX_SIZE_REACHED: ErrorCode = ErrorCode::GroupMaxSizeReached;
+const POLICY_VIOLATION: ErrorCode = ErrorCode::PolicyViolation;
 const METADATA: Bytes = Bytes::from_static(b"metadata");
 
 fn delete(host: &mut Host, group_id: &str) {
@@ -28,71 +28,79 @@ fn abort(host: &mut Host, id: i64) {
 }
 
 /// Commits offsets for new groups until a commit is rejected.
-fn fill(host: &mut Host) {
+fn fill_to_memory_limit(host: &mut Host) {
     let mut codes =
-        (0..100_000).map(|group| host.commit_to(&group.to_string(), None, &[offset("a", 0)]));
-    assert_eq!(codes.find(|&code| code != OK), Some(POLICY));
+        (0..100_000).map(|group| host.commit_offsets(&group.to_string(), None, &[offset("a", 0)]));
+    assert_eq!(codes.find(|&code| code != NO_ERROR), Some(POLICY_VIOLATION));
 }
 
 #[test]
 fn no_request_creates_a_group_beyond_the_limit_until_one_is_deleted() {
     let mut host = Host::new(GroupConfig::default().with_groups_max(2));
-    assert_eq!(host.commit_to("one", None, &[offset("a", 0)]), OK);
-    assert_eq!(host.join_consumer("two", "m", &["a"]), OK);
-    let before = (host.groups.stats(), host.log.len());
-    assert_eq!(host.commit_to("three", None, &[]), POLICY);
-    assert_eq!(host.commit_to("three", Some(7), &[offset("a", 0)]), POLICY);
-    assert_eq!(host.join_consumer("three", "m", &["a"]), FULL);
-    assert_eq!(host.join_classic("three", None, &METADATA), FULL);
-    assert_eq!((host.groups.stats(), host.log.len()), before);
+    assert_eq!(host.commit_offsets("one", None, &[offset("a", 0)]), NO_ERROR);
+    assert_eq!(host.join_consumer("two", "m", &["a"]), NO_ERROR);
+    let before = (host.coordinator.stats(), host.log.len());
+    assert_eq!(host.commit_offsets("three", None, &[]), POLICY_VIOLATION);
+    assert_eq!(host.commit_offsets("three", Some(7), &[offset("a", 0)]), POLICY_VIOLATION);
+    assert_eq!(host.join_consumer("three", "m", &["a"]), GROUP_MAX_SIZE_REACHED);
+    assert_eq!(host.join_classic("three", None, &METADATA), GROUP_MAX_SIZE_REACHED);
+    assert_eq!((host.coordinator.stats(), host.log.len()), before);
 
-    assert_eq!(host.commit_to("one", None, &[offset("a", 1)]), OK);
-    assert_eq!(host.join_consumer("two", "n", &["a"]), OK);
+    assert_eq!(host.commit_offsets("one", None, &[offset("a", 1)]), NO_ERROR);
+    assert_eq!(host.join_consumer("two", "n", &["a"]), NO_ERROR);
     delete(&mut host, "one");
-    assert_eq!(host.join_consumer("three", "m", &["a"]), OK);
+    assert_eq!(host.join_consumer("three", "m", &["a"]), NO_ERROR);
 }
 
 #[test]
 fn members_and_pending_member_ids_of_all_groups_share_a_limit() {
     let mut host = Host::new(GroupConfig::default().with_members_max(3));
-    assert_eq!(host.join_consumer(GROUP, "m", &["a"]), OK);
-    assert_eq!(host.join_classic("classic", Some("i"), &METADATA), OK);
+    assert_eq!(host.join_consumer(GROUP, "m", &["a"]), NO_ERROR);
+    assert_eq!(host.join_classic("classic", Some("i"), &METADATA), NO_ERROR);
     assert_eq!(host.join_classic("pending", None, &METADATA), ErrorCode::MemberIdRequired);
-    let stats = host.groups.stats();
+    let stats = host.coordinator.stats();
     assert_eq!(
         (stats.all_groups, stats.groups, stats.members, stats.pending_members),
         (3, 2, 2, 1)
     );
-    assert_eq!(host.join_consumer(GROUP, "n", &["a"]), FULL);
-    assert_eq!(host.join_consumer("new", "n", &["a"]), FULL);
-    assert_eq!(host.join_classic("classic", Some("j"), &METADATA), FULL);
-    assert_eq!(host.join_classic("pending", None, &METADATA), FULL);
-    assert_eq!(host.groups.stats().all_groups, 3);
+    assert_eq!(host.join_consumer(GROUP, "n", &["a"]), GROUP_MAX_SIZE_REACHED);
+    assert_eq!(host.join_consumer("new", "n", &["a"]), GROUP_MAX_SIZE_REACHED);
+    assert_eq!(host.join_classic("classic", Some("j"), &METADATA), GROUP_MAX_SIZE_REACHED);
+    assert_eq!(host.join_classic("pending", None, &METADATA), GROUP_MAX_SIZE_REACHED);
+    assert_eq!(host.coordinator.stats().all_groups, 3);
 
-    assert_eq!(host.join_consumer(GROUP, "m", &["a", "b"]), OK, "a member rejoins");
-    assert_eq!(host.join_classic("classic", Some("i"), &METADATA), OK, "a static member rejoins");
+    assert_eq!(host.join_consumer(GROUP, "m", &["a", "b"]), NO_ERROR, "a member rejoins");
     assert_eq!(
-        code(
-            &host.consumer_heartbeat(&ConsumerHeartbeat { member_epoch: -1, ..joining("m", &[]) })
-        ),
-        OK
+        host.join_classic("classic", Some("i"), &METADATA),
+        NO_ERROR,
+        "a static member rejoins"
     );
-    assert_eq!(host.join_consumer(GROUP, "n", &["a"]), OK);
+    assert_eq!(
+        error_code(&host.consumer_heartbeat(&ConsumerHeartbeat {
+            member_epoch: -1,
+            ..join_heartbeat("m", &[])
+        })),
+        NO_ERROR
+    );
+    assert_eq!(host.join_consumer(GROUP, "n", &["a"]), NO_ERROR);
 }
 
 #[test]
 fn existing_offsets_can_be_committed_at_the_offset_limit() {
     let mut host = Host::new(GroupConfig::default().with_offsets_max(2));
     let both = [offset("a", 0), offset("a", 1)];
-    assert_eq!(host.commit_to(GROUP, None, &both), OK);
-    assert_eq!(host.commit_to(GROUP, None, &[offset("a", 0), offset("b", 0)]), POLICY);
-    assert_eq!(host.commit_to(GROUP, Some(7), &[offset("b", 0)]), POLICY);
-    assert_eq!(host.commit_to(GROUP, None, &both), OK);
-    assert_eq!(host.commit_to(GROUP, Some(7), &both), OK);
-    let stats = host.groups.stats();
+    assert_eq!(host.commit_offsets(GROUP, None, &both), NO_ERROR);
+    assert_eq!(
+        host.commit_offsets(GROUP, None, &[offset("a", 0), offset("b", 0)]),
+        POLICY_VIOLATION
+    );
+    assert_eq!(host.commit_offsets(GROUP, Some(7), &[offset("b", 0)]), POLICY_VIOLATION);
+    assert_eq!(host.commit_offsets(GROUP, None, &both), NO_ERROR);
+    assert_eq!(host.commit_offsets(GROUP, Some(7), &both), NO_ERROR);
+    let stats = host.coordinator.stats();
     assert_eq!((stats.offsets, stats.pending_offsets), (2, 2));
     host.call(|it, env| it.delete_offsets(REQUEST, GROUP, &[("a", 0), ("a", 1)], env));
-    assert_eq!(host.commit_to(GROUP, None, &[offset("b", 0)]), OK);
+    assert_eq!(host.commit_offsets(GROUP, None, &[offset("b", 0)]), NO_ERROR);
 }
 
 #[test]
@@ -100,17 +108,20 @@ fn at_the_memory_limit_groups_rebalance_commit_and_are_deleted() {
     let mut host = Host::new(GroupConfig::default().with_bytes_max(200_000));
     host.create_topic("wide", 300);
     for member in ["m", "n"] {
-        assert_eq!(host.join_consumer(GROUP, member, &["wide"]), OK);
+        assert_eq!(host.join_consumer(GROUP, member, &["wide"]), NO_ERROR);
     }
-    fill(&mut host);
-    assert_eq!(host.join_consumer("new", "m", &["wide"]), FULL);
-    assert_eq!(host.join_classic("new", Some("i"), &vec![0; 10_000].into()), FULL);
+    fill_to_memory_limit(&mut host);
+    assert_eq!(host.join_consumer("new", "m", &["wide"]), GROUP_MAX_SIZE_REACHED);
+    assert_eq!(
+        host.join_classic("new", Some("i"), &vec![0; 10_000].into()),
+        GROUP_MAX_SIZE_REACHED
+    );
 
-    host.consumer_heartbeat(&ConsumerHeartbeat { member_epoch: -1, ..joining("m", &[]) });
-    assert_eq!(host.join_consumer(GROUP, "n", &["wide"]), OK);
+    host.consumer_heartbeat(&ConsumerHeartbeat { member_epoch: -1, ..join_heartbeat("m", &[]) });
+    assert_eq!(host.join_consumer(GROUP, "n", &["wide"]), NO_ERROR);
     assert_eq!(host.group().members[0].assignment.len(), 300);
-    assert_eq!(host.commit_to("0", None, &[offset("a", 0)]), OK);
-    assert_eq!(host.commit_to("0", Some(7), &[offset("a", 0)]), OK);
+    assert_eq!(host.commit_offsets("0", None, &[offset("a", 0)]), NO_ERROR);
+    assert_eq!(host.commit_offsets("0", Some(7), &[offset("a", 0)]), NO_ERROR);
     abort(&mut host, 7);
     // The test host's log does not count a transaction marker, so commit the marker explicitly.
     assert_eq!(
@@ -120,7 +131,7 @@ fn at_the_memory_limit_groups_rebalance_commit_and_are_deleted() {
     for group in 0..3 {
         delete(&mut host, &group.to_string());
     }
-    assert_eq!(host.commit_to("new", None, &[offset("a", 0)]), OK);
+    assert_eq!(host.commit_offsets("new", None, &[offset("a", 0)]), NO_ERROR);
 }
 
 #[test]
@@ -130,20 +141,23 @@ fn existing_groups_cannot_grow_beyond_the_memory_reserve() {
     host.join_consumer(GROUP, "m", &["a"]);
     host.join_with_regex("regex", "m", "t.*");
     host.join_classic("classic", Some("i"), &METADATA);
-    fill(&mut host);
+    fill_to_memory_limit(&mut host);
     let topics = names("t", 2_000);
-    assert_eq!(host.join_consumer(GROUP, "m", &borrowed(&topics)), FULL);
-    assert_eq!(host.join_classic("classic", Some("i"), &vec![0; 100_000].into()), FULL);
-    host.resolve("regex", &[("t.*", &borrowed(&topics))]);
+    assert_eq!(host.join_consumer(GROUP, "m", &as_strs(&topics)), GROUP_MAX_SIZE_REACHED);
+    assert_eq!(
+        host.join_classic("classic", Some("i"), &vec![0; 100_000].into()),
+        GROUP_MAX_SIZE_REACHED
+    );
+    host.resolve("regex", &[("t.*", &as_strs(&topics))]);
     let metadata = "m".repeat(4_000);
     let long = [OffsetToCommit { metadata: &metadata, ..offset("a", 0) }];
-    let mut codes = (0..50).map(|group| host.commit_to(&group.to_string(), None, &long));
-    assert_eq!(codes.find(|&code| code != OK), Some(POLICY));
-    let mut codes = (0..1_000).map(|id| host.commit_to("0", Some(id), &[offset("a", 0)]));
-    assert_eq!(codes.find(|&code| code != OK), Some(POLICY));
-    assert_eq!(host.commit_to("0", None, &long), OK, "metadata of the same length");
+    let mut codes = (0..50).map(|group| host.commit_offsets(&group.to_string(), None, &long));
+    assert_eq!(codes.find(|&code| code != NO_ERROR), Some(POLICY_VIOLATION));
+    let mut codes = (0..1_000).map(|id| host.commit_offsets("0", Some(id), &[offset("a", 0)]));
+    assert_eq!(codes.find(|&code| code != NO_ERROR), Some(POLICY_VIOLATION));
+    assert_eq!(host.commit_offsets("0", None, &long), NO_ERROR, "metadata of the same length");
     // Spare capacity counts in the stats, but not towards the limit. Small tables grow by doubling.
-    assert!(host.groups.stats().bytes < 2 * MAX, "{:?}", host.groups.stats());
+    assert!(host.coordinator.stats().bytes < 2 * MAX, "{:?}", host.coordinator.stats());
 }
 
 #[test]
@@ -152,16 +166,16 @@ fn a_group_whose_topics_exceed_the_memory_limit_keeps_its_assignment_until_memor
     host.join_consumer(GROUP, "m", &["a", "wide"]);
     host.join_classic("large", Some("i"), &vec![0; 150_000].into());
     host.create_topic("wide", 1_000);
-    assert_eq!(host.join_consumer("new", "m", &["wide"]), FULL);
-    assert_eq!(host.join_consumer(GROUP, "m", &["a", "wide"]), OK);
+    assert_eq!(host.join_consumer("new", "m", &["wide"]), GROUP_MAX_SIZE_REACHED);
+    assert_eq!(host.join_consumer(GROUP, "m", &["a", "wide"]), NO_ERROR);
     let group = host.group();
     assert_eq!(
         (group.state, group.members[0].assignment.len()),
         (ConsumerGroupState::Assigning, 2)
     );
 
-    host.advance(3 * SESSION_MS);
-    assert_eq!(host.join_consumer(GROUP, "m", &["a", "wide"]), OK);
+    host.advance(3 * SESSION_TIMEOUT_MS);
+    assert_eq!(host.join_consumer(GROUP, "m", &["a", "wide"]), NO_ERROR);
     assert_eq!(host.group().members[0].assignment.len(), 1_002);
 }
 
@@ -177,13 +191,13 @@ fn members_that_add_different_topics_to_one_regex_are_charged_for_its_matches() 
         let expression = Some(TopicExpression { text: "t.*", compiles: true });
         let join = |host: &mut Host, id: &str| {
             let topics = [if are_different { id } else { "missing" }];
-            let join = ConsumerHeartbeat { expression, ..joining(id, &topics) };
-            assert_eq!(code(&host.consumer_heartbeat(&join)), OK);
+            let join = ConsumerHeartbeat { expression, ..join_heartbeat(id, &topics) };
+            assert_eq!(error_code(&host.consumer_heartbeat(&join)), NO_ERROR);
         };
         for id in names("m", 250) {
             join(&mut host, &id);
         }
-        host.resolve(GROUP, &[("t.*", &borrowed(&topics))]);
+        host.resolve(GROUP, &[("t.*", &as_strs(&topics))]);
         join(&mut host, "m-0");
         let members = host.group().members;
         assert_eq!(members.iter().map(|it| it.target.len()).sum::<usize>(), assigned);
@@ -194,79 +208,79 @@ fn members_that_add_different_topics_to_one_regex_are_charged_for_its_matches() 
 fn a_load_ignores_limits_and_loaded_groups_keep_working() {
     let mut host = Host::new(GroupConfig::default());
     for group in 0..100 {
-        host.commit_to(&group.to_string(), None, &[offset("a", 0), offset("a", 1)]);
+        host.commit_offsets(&group.to_string(), None, &[offset("a", 0), offset("a", 1)]);
         host.join_consumer(GROUP, &group.to_string(), &["a"]);
     }
     let config = GroupConfig::default().with_groups_max(1).with_members_max(1);
     host.replay(config.with_offsets_max(1).with_bytes_max(1));
     host.call(GroupCoordinator::loaded);
-    let stats = host.groups.stats();
+    let stats = host.coordinator.stats();
     assert_eq!((stats.all_groups, stats.members, stats.offsets), (101, 100, 200));
-    assert_eq!(host.commit_to("0", Some(7), &[offset("a", 0)]), OK);
-    assert_eq!(host.join_consumer(GROUP, "0", &["a", "b"]), OK);
-    assert_eq!(host.commit_to("new", None, &[offset("a", 0)]), POLICY);
+    assert_eq!(host.commit_offsets("0", Some(7), &[offset("a", 0)]), NO_ERROR);
+    assert_eq!(host.join_consumer(GROUP, "0", &["a", "b"]), NO_ERROR);
+    assert_eq!(host.commit_offsets("new", None, &[offset("a", 0)]), POLICY_VIOLATION);
 }
 
 #[test]
 fn replication_lag_rejects_joins_and_commits_until_the_log_catches_up() {
     const MAX: u64 = 100_000;
     let mut host = Host::new(GroupConfig::default().with_pending_bytes_max(MAX as usize));
-    host.commit_to("old", None, &[offset("a", 0)]);
-    host.replicates = false;
-    let mut codes = (0..10_000).map(|_| host.commit_to(GROUP, None, &[offset("a", 0)]));
-    let retry = ErrorCode::CoordinatorNotAvailable;
-    assert_eq!(codes.find(|&code| code != OK), Some(retry));
-    assert!((MAX..MAX + 2_000).contains(&host.groups.stats().pending_bytes));
-    assert_eq!(host.join_consumer("new", "m", &["a"]), retry);
-    assert_eq!(host.join_classic("new", None, &METADATA), retry);
+    host.commit_offsets("old", None, &[offset("a", 0)]);
+    host.advances_high_watermark = false;
+    let mut codes = (0..10_000).map(|_| host.commit_offsets(GROUP, None, &[offset("a", 0)]));
+    let retriable_error = ErrorCode::CoordinatorNotAvailable;
+    assert_eq!(codes.find(|&code| code != NO_ERROR), Some(retriable_error));
+    assert!((MAX..MAX + 2_000).contains(&host.coordinator.stats().pending_bytes));
+    assert_eq!(host.join_consumer("new", "m", &["a"]), retriable_error);
+    assert_eq!(host.join_classic("new", None, &METADATA), retriable_error);
 
     let writes = host.writes;
     host.call(|it, env| it.delete_groups(REQUEST, &["old"], env));
     abort(&mut host, 7);
     assert_eq!(host.writes, writes + 2, "deletions and markers are accepted");
-    host.replicates = true;
+    host.advances_high_watermark = true;
     host.call(|it, env| it.committed(i64::MAX, env));
-    assert_eq!(host.groups.stats().pending_bytes, 0);
-    assert_eq!(host.commit_to(GROUP, None, &[offset("a", 0)]), OK);
+    assert_eq!(host.coordinator.stats().pending_bytes, 0);
+    assert_eq!(host.commit_offsets(GROUP, None, &[offset("a", 0)]), NO_ERROR);
 }
 
 #[test]
 fn replication_lag_rejects_static_rejoins_to_a_consumer_group() {
     let mut host = Host::new(GroupConfig::default().with_pending_bytes_max(50_000));
     host.join_consumer(GROUP, "m", &["a"]);
-    host.replicates = false;
-    let mut codes = (0..200).map(|_| code(&Client::new("i", &["a"]).join(&mut host)));
-    assert_eq!(codes.find(|&code| code != OK), Some(ErrorCode::CoordinatorNotAvailable));
+    host.advances_high_watermark = false;
+    let mut codes = (0..200).map(|_| error_code(&Client::new("i", &["a"]).join(&mut host)));
+    assert_eq!(codes.find(|&code| code != NO_ERROR), Some(ErrorCode::CoordinatorNotAvailable));
 }
 
 #[test]
 fn a_static_member_can_leave_temporarily_while_replication_lags() {
     let mut host = Host::new(GroupConfig::default().with_pending_bytes_max(1));
-    let join = |id| ConsumerHeartbeat { instance_id: Some("i"), ..joining(id, &["a"]) };
+    let join = |id| ConsumerHeartbeat { instance_id: Some("i"), ..join_heartbeat(id, &["a"]) };
     let leave = ConsumerHeartbeat { member_epoch: -2, ..join("m") };
     host.consumer_heartbeat(&join("m"));
-    host.replicates = false;
-    host.commit_to("other", None, &[offset("a", 0)]);
-    assert_eq!(code(&host.consumer_heartbeat(&leave)), OK);
+    host.advances_high_watermark = false;
+    host.commit_offsets("other", None, &[offset("a", 0)]);
+    assert_eq!(error_code(&host.consumer_heartbeat(&leave)), NO_ERROR);
     assert_eq!(
-        code(&host.consumer_heartbeat(&leave)),
+        error_code(&host.consumer_heartbeat(&leave)),
         ErrorCode::CoordinatorNotAvailable,
         "a repeated leave"
     );
     host.call(|it, env| it.committed(i64::MAX, env));
-    assert_eq!(code(&host.consumer_heartbeat(&join("restarted"))), OK);
+    assert_eq!(error_code(&host.consumer_heartbeat(&join("restarted"))), NO_ERROR);
 }
 
 #[test]
 fn a_static_member_cannot_exceed_the_memory_reserve_with_a_longer_member_id() {
     let mut host = Host::new(GroupConfig::default().with_bytes_max(100_000));
     let long = "m".repeat(30_000);
-    let join = |id| ConsumerHeartbeat { instance_id: Some("i"), ..joining(id, &["a"]) };
+    let join = |id| ConsumerHeartbeat { instance_id: Some("i"), ..join_heartbeat(id, &["a"]) };
     host.consumer_heartbeat(&join("m"));
     host.consumer_heartbeat(&ConsumerHeartbeat { member_epoch: -2, ..join("m") });
-    fill(&mut host);
-    assert_eq!(code(&host.consumer_heartbeat(&join(&long))), FULL);
-    assert_eq!(code(&host.consumer_heartbeat(&join("n"))), OK);
+    fill_to_memory_limit(&mut host);
+    assert_eq!(error_code(&host.consumer_heartbeat(&join(&long))), GROUP_MAX_SIZE_REACHED);
+    assert_eq!(error_code(&host.consumer_heartbeat(&join("n"))), NO_ERROR);
 }
 
 #[test]
@@ -300,7 +314,8 @@ fn a_config_that_contradicts_itself_is_invalid() {
     assert_eq!(without_assignors.validate(), Err(GroupConfigError::Assignors));
 }
 
-/// Each record repeats the group id, and a deletion or a conversion builds all of them at once.
+/// Each record key repeats the group id, and a deletion or a conversion builds all of a group's
+/// records at once.
 #[test]
 fn the_keys_of_a_group_with_a_long_id_count_against_the_memory_limit() {
     const MAX: usize = 4 << 20;
@@ -308,17 +323,17 @@ fn the_keys_of_a_group_with_a_long_id_count_against_the_memory_limit() {
     for producer_id in [None, Some(7)] {
         let mut host = Host::new(config.clone());
         let commit = |&partition: &i32| {
-            host.commit_to(&group_id, producer_id, &[offset("a", partition)]) == OK
+            host.commit_offsets(&group_id, producer_id, &[offset("a", partition)]) == NO_ERROR
         };
         let offsets = (0..1_000).take_while(commit).count();
         assert!((MAX / 2..=MAX).contains(&(offsets * group_id.len())), "{offsets}");
         if producer_id.is_none() {
             delete(&mut host, &group_id);
-            assert_eq!(host.commit_to(&group_id, None, &[offset("a", 0)]), OK);
+            assert_eq!(host.commit_offsets(&group_id, None, &[offset("a", 0)]), NO_ERROR);
         }
     }
     let mut host = Host::new(config);
-    let join = |id: &&String| host.join_consumer(&group_id, id, &["a"]) == OK;
+    let join = |id: &&String| host.join_consumer(&group_id, id, &["a"]) == NO_ERROR;
     let members = names("m", 1_000).iter().take_while(join).count();
     assert!((MAX / 2..=MAX + MAX / 8).contains(&(3 * members * group_id.len())), "{members}");
 }

@@ -1,7 +1,7 @@
 //! `GroupStats::bytes` is an upper estimate of heap usage, for every kind of state.
 
-use super::host::{GROUP, Host, REQUEST, SESSION_MS, joining};
-use super::requests::{borrowed, names, offset};
+use super::host::{GROUP, Host, REQUEST, SESSION_TIMEOUT_MS, join_heartbeat};
+use super::requests::{as_strs, names, offset};
 use bytes::Bytes;
 use kafka_coordination::group::offsets::OffsetToCommit;
 use kafka_coordination::group::{ConsumerHeartbeat, GroupConfig};
@@ -10,11 +10,11 @@ use kafka_coordination::group::{ConsumerHeartbeat, GroupConfig};
 const ALLOCATION_OVERHEAD: u64 = 16;
 
 /// Returns the estimate, and the heap bytes that the coordinator frees when it is dropped.
-fn measure(fill: impl FnOnce(&mut Host)) -> (u64, u64) {
+fn measure(populate: impl FnOnce(&mut Host)) -> (u64, u64) {
     let mut host = Host::new(GroupConfig::default());
-    fill(&mut host);
-    let estimate = host.groups.stats().bytes;
-    let groups = host.groups;
+    populate(&mut host);
+    let estimate = host.coordinator.stats().bytes;
+    let groups = host.coordinator;
     let freed = allocation_counter::measure(|| drop(groups));
     (
         estimate,
@@ -23,10 +23,10 @@ fn measure(fill: impl FnOnce(&mut Host)) -> (u64, u64) {
     )
 }
 
-fn assert_estimate(what: &str, fill: impl Fn(&mut Host, usize)) {
+fn assert_estimate(what: &str, populate: impl Fn(&mut Host, usize)) {
     for is_reloaded in [false, true] {
         let (estimate, heap) = measure(|host| {
-            (0..200).for_each(|index| fill(host, index));
+            (0..200).for_each(|index| populate(host, index));
             if is_reloaded {
                 host.reload();
             }
@@ -40,22 +40,26 @@ fn assert_estimate(what: &str, fill: impl Fn(&mut Host, usize)) {
 fn offsets_take_no_more_than_the_estimate() {
     let metadata = "m".repeat(1_000);
     assert_estimate("groups", |host, index| {
-        host.commit_to(&index.to_string(), None, &[offset("a", 0)]);
+        host.commit_offsets(&index.to_string(), None, &[offset("a", 0)]);
     });
     assert_estimate("long names", |host, index| {
         let name = format!("{metadata}{index}");
-        host.commit_to(&name, None, &[offset(&name, 0), offset("a", 0)]);
+        host.commit_offsets(&name, None, &[offset(&name, 0), offset("a", 0)]);
     });
     assert_estimate("metadata", |host, index| {
         let offset = OffsetToCommit { metadata: &metadata, ..offset("a", index as i32) };
-        host.commit_to(GROUP, None, &[offset]);
+        host.commit_offsets(GROUP, None, &[offset]);
     });
     assert_estimate("transactions", |host, index| {
-        host.commit_to(GROUP, Some(index as i64), &[offset("a", 0), offset("b", 5_000)]);
+        host.commit_offsets(GROUP, Some(index as i64), &[offset("a", 0), offset("b", 5_000)]);
     });
     assert_estimate("uncommitted writes", |host, _| {
-        host.replicates = false;
-        host.commit_to(GROUP, None, &[0, 1, 2, 3, 4, 5].map(|partition| offset("a", partition)));
+        host.advances_high_watermark = false;
+        host.commit_offsets(
+            GROUP,
+            None,
+            &[0, 1, 2, 3, 4, 5].map(|partition| offset("a", partition)),
+        );
     });
 }
 
@@ -70,7 +74,7 @@ fn classic_groups_take_no_more_than_the_estimate() {
     });
     assert_estimate("assignments", |host, index| {
         if index == 0 {
-            host.join("i", &borrowed(&names("t", 1_000)), &[]);
+            host.join("i", &as_strs(&names("t", 1_000)), &[]);
             host.advance(3_000);
             host.sync("i", &[("a", &vec![0; 50_000])]);
         }
@@ -83,7 +87,7 @@ fn consumer_groups_take_no_more_than_the_estimate() {
         host.join_consumer(&index.to_string(), "m", &["a"]);
     });
     assert_estimate("topics of their own", |host, index| {
-        host.join_consumer(GROUP, &index.to_string(), &borrowed(&names(&index.to_string(), 5)));
+        host.join_consumer(GROUP, &index.to_string(), &as_strs(&names(&index.to_string(), 5)));
     });
     assert_estimate("partitions", |host, index| {
         if index == 0 {
@@ -94,12 +98,15 @@ fn consumer_groups_take_no_more_than_the_estimate() {
     assert_estimate("regular expressions", |host, index| {
         let regex = format!("{index}.*");
         host.join_with_regex(GROUP, &index.to_string(), &regex);
-        host.resolve(GROUP, &[(&regex, &borrowed(&names(&regex, 10)))]);
+        host.resolve(GROUP, &[(&regex, &as_strs(&names(&regex, 10)))]);
     });
     assert_estimate("members whose leaving is not committed", |host, index| {
-        host.replicates = false;
-        host.join_consumer(GROUP, "m", &borrowed(&names(&index.to_string(), 20)));
-        host.consumer_heartbeat(&ConsumerHeartbeat { member_epoch: -1, ..joining("m", &[]) });
+        host.advances_high_watermark = false;
+        host.join_consumer(GROUP, "m", &as_strs(&names(&index.to_string(), 20)));
+        host.consumer_heartbeat(&ConsumerHeartbeat {
+            member_epoch: -1,
+            ..join_heartbeat("m", &[])
+        });
     });
 }
 
@@ -110,17 +117,17 @@ fn the_estimate_does_not_drift_as_groups_come_and_go() {
         host.join("i", &["a"], &[]);
         host.advance(3_000);
         host.sync("i", &[("a", &[0, 1])]);
-        host.commit_to("offsets", None, &[offset("a", 0), offset("b", 2_000)]);
-        host.writes_left = if writes_fail { 0 } else { usize::MAX };
+        host.commit_offsets("offsets", None, &[offset("a", 0), offset("b", 2_000)]);
+        host.writes_until_failure = if writes_fail { 0 } else { usize::MAX };
         host.join_consumer(GROUP, "m", &["a", "b"]);
         host.join_with_regex(GROUP, "n", "a.*");
         host.resolve(GROUP, &[("a.*", &["a"])]);
         host.call(|it, env| it.delete_groups(REQUEST, &["offsets"], env));
-        host.writes_left = usize::MAX;
-        host.advance(20 * SESSION_MS);
+        host.writes_until_failure = usize::MAX;
+        host.advance(20 * SESSION_TIMEOUT_MS);
         host.call(|it, env| it.delete_groups(REQUEST, &["offsets", GROUP], env));
         host.advance(600_000);
-        let stats = host.groups.stats();
+        let stats = host.coordinator.stats();
         assert_eq!((stats.all_groups, stats.members, stats.offsets), (0, 0, 0));
         stats.bytes
     };
@@ -131,6 +138,6 @@ fn the_estimate_does_not_drift_as_groups_come_and_go() {
 #[test]
 fn sparse_partition_indexes_allocate_no_capacity_for_the_gaps() {
     let offsets: Vec<_> = (0..1_000).map(|page| offset("a", page * 1_024)).collect();
-    let (_, heap) = measure(|host| _ = host.commit_to(GROUP, None, &offsets));
+    let (_, heap) = measure(|host| _ = host.commit_offsets(GROUP, None, &offsets));
     assert!(heap < 400_000, "{heap} bytes");
 }

@@ -1,7 +1,7 @@
 //! Requests that race with an upgrade or downgrade, and revocations in progress during a migration.
 
 use super::classic_client::{Client, form_stable_group};
-use super::host::{GROUP, Host, REQUEST, assignment, joining, subscription};
+use super::host::{GROUP, Host, REQUEST, assignment, join_heartbeat, subscription};
 use kafka_coordination::group::{
     ClassicGroupError, ConsumerGroupError, ConsumerHeartbeat, GroupAnswer, GroupConfig, LeaveGroup,
     LeavingMember,
@@ -20,21 +20,24 @@ fn clients() -> [Client; 2] {
 fn a_sync_that_races_with_a_downgrade_leads_to_the_next_generation() {
     for is_loaded in [false, true] {
         let mut host = Host::new(GroupConfig::default());
-        let [mut both, mut sticky] = clients();
-        host.consumer_heartbeat(&joining("m", &["a"]));
-        sticky.join(&mut host);
-        both.join(&mut host);
-        assert_eq!(both.protocol.as_deref(), Some("range"));
-        host.consumer_heartbeat(&ConsumerHeartbeat { member_epoch: -1, ..joining("m", &["a"]) });
+        let [mut range_and_sticky, mut sticky_only] = clients();
+        host.consumer_heartbeat(&join_heartbeat("m", &["a"]));
+        sticky_only.join(&mut host);
+        range_and_sticky.join(&mut host);
+        assert_eq!(range_and_sticky.protocol.as_deref(), Some("range"));
+        host.consumer_heartbeat(&ConsumerHeartbeat {
+            member_epoch: -1,
+            ..join_heartbeat("m", &["a"])
+        });
         if is_loaded {
             host.reload();
         }
-        assert_eq!(both.sync(&mut host, &[]), Err(ClassicGroupError::Rebalancing));
-        sticky.join(&mut host);
-        both.join(&mut host);
-        assert_eq!(both.protocol.as_deref(), Some("sticky"));
-        both.protocol = Some("range".into());
-        assert_eq!(both.sync(&mut host, &[]), Err(ClassicGroupError::Protocols));
+        assert_eq!(range_and_sticky.sync(&mut host, &[]), Err(ClassicGroupError::Rebalancing));
+        sticky_only.join(&mut host);
+        range_and_sticky.join(&mut host);
+        assert_eq!(range_and_sticky.protocol.as_deref(), Some("sticky"));
+        range_and_sticky.protocol = Some("range".into());
+        assert_eq!(range_and_sticky.sync(&mut host, &[]), Err(ClassicGroupError::Protocols));
     }
 }
 
@@ -42,37 +45,43 @@ fn a_sync_that_races_with_a_downgrade_leads_to_the_next_generation() {
 fn a_sync_that_races_with_an_upgrade_may_name_the_selected_protocol() {
     for is_loaded in [false, true] {
         let mut host = Host::new(GroupConfig::default());
-        let [mut both, mut sticky] = clients();
-        form_stable_group(&mut host, [&mut sticky, &mut both], [&[("a", &[0])], &[("a", &[1])]]);
+        let [mut range_and_sticky, mut sticky_only] = clients();
+        form_stable_group(
+            &mut host,
+            [&mut sticky_only, &mut range_and_sticky],
+            [&[("a", &[0])], &[("a", &[1])]],
+        );
         host.consumer_heartbeat(&ConsumerHeartbeat {
             instance_id: Some("j"),
-            ..joining("m", &["a"])
+            ..join_heartbeat("m", &["a"])
         });
         if is_loaded {
             host.reload();
         }
-        assert_eq!(both.protocol.as_deref(), Some("sticky"));
-        assert_eq!(both.sync(&mut host, &[]), Ok(assignment(&[("a", &[1])])));
-        host.consumer_heartbeat(&joining("n", &["a"]));
-        assert_eq!(both.sync(&mut host, &[]), Err(ClassicGroupError::Rebalancing));
-        both.protocol = Some("unlisted".into());
-        assert_eq!(both.sync(&mut host, &[]), Err(ClassicGroupError::Protocols));
+        assert_eq!(range_and_sticky.protocol.as_deref(), Some("sticky"));
+        assert_eq!(range_and_sticky.sync(&mut host, &[]), Ok(assignment(&[("a", &[1])])));
+        host.consumer_heartbeat(&join_heartbeat("n", &["a"]));
+        assert_eq!(range_and_sticky.sync(&mut host, &[]), Err(ClassicGroupError::Rebalancing));
+        range_and_sticky.protocol = Some("unlisted".into());
+        assert_eq!(range_and_sticky.sync(&mut host, &[]), Err(ClassicGroupError::Protocols));
     }
 }
 
 #[test]
 fn a_consumer_whose_removal_downgrades_its_group_has_to_rejoin() {
     let mut host = Host::new(GroupConfig::default());
-    host.consumer_heartbeat(&joining("m", &["a"]));
+    host.consumer_heartbeat(&join_heartbeat("m", &["a"]));
     host.join("i", &["a"], &[]);
     let members = &[LeavingMember { member_id: "m", instance_id: None }];
     host.call(|it, env| it.leave(REQUEST, &LeaveGroup { group_id: GROUP, members }, env));
     for (id, error) in [("m", ConsumerGroupError::NoMember), ("x", ConsumerGroupError::NoGroup)] {
-        let responses =
-            host.consumer_heartbeat(&ConsumerHeartbeat { member_epoch: 2, ..joining(id, &["a"]) });
+        let responses = host.consumer_heartbeat(&ConsumerHeartbeat {
+            member_epoch: 2,
+            ..join_heartbeat(id, &["a"])
+        });
         assert_eq!(responses, [GroupAnswer::ConsumerHeartbeat(Err(error))]);
     }
-    host.consumer_heartbeat(&joining("m", &["a"]));
+    host.consumer_heartbeat(&join_heartbeat("m", &["a"]));
     assert_eq!(host.group().members.len(), 2);
 }
 
@@ -82,21 +91,21 @@ fn an_upgrade_leaves_a_partition_with_the_member_that_is_revoking_it() {
     let [mut owner, mut other] = ["i", "j"].map(|it| Client::new(it, &["a"]));
     owner.metadata = subscription(&["a"], &[("a", &[0, 1])]);
     form_stable_group(&mut host, [&mut owner, &mut other], [&[], &[]]);
-    let owned_by_newcomer = |host: &mut Host| {
+    let new_member_partition_counts = |host: &mut Host| {
         // `range` sorts members by instance id, and gives the first one a partition.
         let (instance_id, assignor) = (Some("a"), Some("range"));
         host.consumer_heartbeat(&ConsumerHeartbeat {
             instance_id,
             assignor,
-            ..joining("a", &["a"])
+            ..join_heartbeat("a", &["a"])
         });
-        let newcomer = host.group().members.remove(0);
-        (newcomer.target.len(), newcomer.assignment.len())
+        let new_member = host.group().members.remove(0);
+        (new_member.target.len(), new_member.assignment.len())
     };
-    assert_eq!(owned_by_newcomer(&mut host), (1, 0));
+    assert_eq!(new_member_partition_counts(&mut host), (1, 0));
     assert_eq!(owner.heartbeat(&mut host), Err(ClassicGroupError::Rebalancing));
-    assert_eq!(owned_by_newcomer(&mut host), (1, 0));
+    assert_eq!(new_member_partition_counts(&mut host), (1, 0));
     owner.metadata = subscription(&["a"], &[]);
     owner.join(&mut host);
-    assert_eq!(owned_by_newcomer(&mut host), (1, 1));
+    assert_eq!(new_member_partition_counts(&mut host), (1, 1));
 }

@@ -1,14 +1,17 @@
 //! A member's regex changes to one that matches fewer topics.
 
-use super::host::{GROUP, Host, joining};
+use super::host::{GROUP, Host, join_heartbeat};
 use kafka_coordination::group::{
     ConsumerGroupState, ConsumerHeartbeat, GroupConfig, ResolvedExpressions, TopicExpression,
 };
 
 /// A member joins with a regex, and owns nothing.
-fn subscribe(host: &mut Host, member_id: &str, topics: &[&str], string: &str) {
-    let regex = Some(TopicExpression { text: string, compiles: true });
-    host.consumer_heartbeat(&ConsumerHeartbeat { expression: regex, ..joining(member_id, topics) });
+fn subscribe(host: &mut Host, member_id: &str, topics: &[&str], pattern: &str) {
+    let regex = Some(TopicExpression { text: pattern, compiles: true });
+    host.consumer_heartbeat(&ConsumerHeartbeat {
+        expression: regex,
+        ..join_heartbeat(member_id, topics)
+    });
 }
 
 fn resolve(host: &mut Host) {

@@ -1,6 +1,6 @@
 //! Helpers that send a request to any group, and return only the error code of the response.
 
-use super::host::{Host, REQUEST, SESSION_MS, joining};
+use super::host::{Host, REQUEST, SESSION_TIMEOUT_MS, join_heartbeat};
 use bytes::Bytes;
 use kafka_coordination::group::offsets::{
     Caller, CommitOffsets, OffsetToCommit, OffsetsAnswer, Producer,
@@ -11,7 +11,7 @@ use kafka_coordination::group::{
 use kafka_coordination::{ErrorCode, Timestamp, TopicId};
 
 /// Returns the error code of the only response, or `NONE` if the request is still pending.
-pub(super) fn code(responses: &[GroupAnswer]) -> ErrorCode {
+pub(super) fn error_code(responses: &[GroupAnswer]) -> ErrorCode {
     match responses {
         [GroupAnswer::Join(joined)] => joined.result.err().map_or(ErrorCode::None, |it| it.code()),
         [GroupAnswer::Sync(Err(error))] => error.code(),
@@ -35,7 +35,7 @@ pub(super) const fn offset(topic: &str, partition: i32) -> OffsetToCommit<'_> {
 
 impl Host {
     /// Commits offsets without a member id, in a transaction if `producer_id` is set.
-    pub(super) fn commit_to(
+    pub(super) fn commit_offsets(
         &mut self,
         group_id: &str,
         producer_id: Option<i64>,
@@ -43,7 +43,7 @@ impl Host {
     ) -> ErrorCode {
         let caller = Caller { version: 9, member_id: "", instance_id: None, epoch: -1 };
         let commit = CommitOffsets { group_id, caller, retention_ms: None, offsets };
-        code(&self.call(|it, env| match producer_id {
+        error_code(&self.call(|it, env| match producer_id {
             None => it.commit_offsets(REQUEST, &commit, env),
             Some(id) => it.stage_offsets(REQUEST, Producer { id, epoch: 0 }, &commit, env),
         }))
@@ -64,28 +64,30 @@ impl Host {
             instance_id,
             client_id: "c",
             client_host: "h",
-            session_timeout_ms: SESSION_MS,
+            session_timeout_ms: SESSION_TIMEOUT_MS,
             rebalance_timeout_ms: 60_000,
             protocol_type: "connect",
             protocols: &[GroupProtocol { name: "p", metadata }],
         };
-        let code = code(&self.call(|it, env| it.join(REQUEST, &join, env)));
+        let code = error_code(&self.call(|it, env| it.join(REQUEST, &join, env)));
         // `FENCED_INSTANCE_ID` is the response to the static member's previous request. The new
         // request is still pending.
         if code == ErrorCode::FencedInstanceId { ErrorCode::None } else { code }
     }
 
     pub(super) fn join_consumer(&mut self, group_id: &str, id: &str, topics: &[&str]) -> ErrorCode {
-        code(&self.consumer_heartbeat(&ConsumerHeartbeat { group_id, ..joining(id, topics) }))
+        error_code(
+            &self.consumer_heartbeat(&ConsumerHeartbeat { group_id, ..join_heartbeat(id, topics) }),
+        )
     }
 
     /// A consumer joins or rejoins with a regular expression.
-    pub(super) fn join_with_regex(&mut self, group_id: &str, id: &str, string: &str) -> ErrorCode {
-        let regex = Some(TopicExpression { text: string, compiles: true });
-        code(&self.consumer_heartbeat(&ConsumerHeartbeat {
+    pub(super) fn join_with_regex(&mut self, group_id: &str, id: &str, pattern: &str) -> ErrorCode {
+        let regex = Some(TopicExpression { text: pattern, compiles: true });
+        error_code(&self.consumer_heartbeat(&ConsumerHeartbeat {
             group_id,
             expression: regex,
-            ..joining(id, &[])
+            ..join_heartbeat(id, &[])
         }))
     }
 
@@ -101,6 +103,6 @@ pub(super) fn names(prefix: &str, count: usize) -> Vec<String> {
     (0..count).map(|index| format!("{prefix}-{index}")).collect()
 }
 
-pub(super) fn borrowed(names: &[String]) -> Vec<&str> {
+pub(super) fn as_strs(names: &[String]) -> Vec<&str> {
     names.iter().map(String::as_str).collect()
 }

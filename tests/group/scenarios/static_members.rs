@@ -1,31 +1,31 @@
 //! Static members that repeat a request, or restart.
 
 use super::classic_client::{Client, call_without_appending, form_stable_group};
-use super::host::{GROUP, Host, Partitions, REQUEST, joining, subscription};
+use super::host::{GROUP, Host, Partitions, REQUEST, join_heartbeat, subscription};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::group::{
     ClassicGroupError, ClassicGroupState, ConsumerGroupError, ConsumerHeartbeat, GroupAnswer,
     GroupConfig,
 };
 
-const HALVES: [Partitions<'_>; 2] = [&[("a", &[0])], &[("a", &[1])]];
+const ONE_PARTITION_EACH: [Partitions<'_>; 2] = [&[("a", &[0])], &[("a", &[1])]];
 const REBALANCING: Result<(), ClassicGroupError> = Err(ClassicGroupError::Rebalancing);
 
 const fn static_join(member_id: &str) -> ConsumerHeartbeat<'_> {
-    ConsumerHeartbeat { instance_id: Some("i"), ..joining(member_id, &["a"]) }
+    ConsumerHeartbeat { instance_id: Some("i"), ..join_heartbeat(member_id, &["a"]) }
 }
 
 /// A stable classic group of a leader and a follower on the topic "a".
 fn classic_group() -> (Host, Client, Client) {
     let mut host = Host::new(GroupConfig::default());
     let [mut leader, mut follower] = ["i", "j"].map(|it| Client::new(it, &["a"]));
-    form_stable_group(&mut host, [&mut leader, &mut follower], HALVES);
+    form_stable_group(&mut host, [&mut leader, &mut follower], ONE_PARTITION_EACH);
     (host, leader, follower)
 }
 
 #[test]
 fn a_static_join_is_idempotent_and_a_duplicate_instance_id_is_rejected() {
-    let before: [fn(&mut Host); 3] = [
+    let setup: [fn(&mut Host); 3] = [
         |_| {},
         |host| {
             host.consumer_heartbeat(&static_join("former"));
@@ -40,9 +40,9 @@ fn a_static_join_is_idempotent_and_a_duplicate_instance_id_is_rejected() {
             host.sync("i", &[("a", &[0, 1])]);
         },
     ];
-    for before in before {
+    for setup in setup {
         let mut host = Host::new(GroupConfig::default().with_consumer_group_max_size(1));
-        before(&mut host);
+        setup(&mut host);
         let first = host.consumer_heartbeat(&static_join("m"));
         let [GroupAnswer::ConsumerHeartbeat(Ok(joined))] = &*first else { panic!("{first:?}") };
         assert_eq!(joined.assignment.as_deref().map(<[_]>::len), Some(2));
@@ -72,14 +72,14 @@ fn a_static_member_with_a_fenced_epoch_can_rejoin() {
 #[test]
 fn a_static_member_that_restarts_with_other_topics_starts_a_rebalance() {
     for topics in [&["a", "b"][..], &["b"], &[]] {
-        for (restarts, is_loaded) in [("i", false), ("j", false), ("j", true)] {
+        for (restarted_instance, is_loaded) in [("i", false), ("j", false), ("j", true)] {
             let (mut host, leader, follower) = classic_group();
             if is_loaded {
                 host.reload();
             }
-            assert_eq!(Client::new(restarts, topics).join(&mut host), []);
-            let other = if restarts == "i" { follower } else { leader };
-            assert_eq!(other.heartbeat(&mut host), REBALANCING, "{restarts} {topics:?}");
+            assert_eq!(Client::new(restarted_instance, topics).join(&mut host), []);
+            let other = if restarted_instance == "i" { follower } else { leader };
+            assert_eq!(other.heartbeat(&mut host), REBALANCING, "{restarted_instance} {topics:?}");
         }
     }
 }
@@ -89,7 +89,7 @@ fn a_static_member_that_restarts_with_the_same_topics_starts_no_rebalance() {
     let mut host = Host::new(GroupConfig::default());
     let [mut leader, mut follower] = ["i", "j"].map(|it| Client::new(it, &["a", "b"]));
     follower.metadata = subscription(&["a", "b"], &[("a", &[0, 1]), ("gone", &[0])]);
-    form_stable_group(&mut host, [&mut leader, &mut follower], HALVES);
+    form_stable_group(&mut host, [&mut leader, &mut follower], ONE_PARTITION_EACH);
     assert_eq!(Client::new("j", &["b", "a", "b"]).join(&mut host).len(), 1);
     assert_eq!(leader.heartbeat(&mut host), Ok(()));
 }
@@ -103,7 +103,7 @@ fn the_metadata_of_other_protocol_types_is_not_read_as_topics() {
     };
     let mut host = Host::new(GroupConfig::default());
     let [mut leader, mut follower] = ["i", "j"].map(|it| connect(it, &["a"]));
-    form_stable_group(&mut host, [&mut leader, &mut follower], HALVES);
+    form_stable_group(&mut host, [&mut leader, &mut follower], ONE_PARTITION_EACH);
     connect("j", &["b"]).join(&mut host);
     assert_eq!(leader.heartbeat(&mut host), Ok(()));
 }
@@ -132,7 +132,7 @@ fn a_member_id_that_was_received_survives_the_failure_of_its_write() {
         }
         let result = if write_fails { Err(ErrorCode::NotEnoughReplicas) } else { Ok(0) };
         host.call(|groups, env| groups.appended(write, result, env));
-        leader.sync(&mut host, &[(&restarted, HALVES[1])]).unwrap();
+        leader.sync(&mut host, &[(&restarted, ONE_PARTITION_EACH[1])]).unwrap();
         assert_eq!(restarted.heartbeat(&mut host), Ok(()));
         host.reload();
         assert_eq!(restarted.heartbeat(&mut host), Ok(()));
@@ -142,7 +142,7 @@ fn a_member_id_that_was_received_survives_the_failure_of_its_write() {
 #[test]
 fn a_member_id_that_was_not_received_is_rolled_back() {
     let (mut host, _, follower) = classic_group();
-    host.max_bytes = 0;
+    host.log_max_batch_bytes = 0;
     Client::new("j", &["a"]).join(&mut host);
     assert_eq!(follower.heartbeat(&mut host), Ok(()));
 }
@@ -181,7 +181,7 @@ fn a_session_counts_from_the_last_heartbeat_of_a_member_id_after_a_rollback() {
 #[test]
 fn a_classic_group_is_described_with_assignments_only_while_it_is_stable() {
     let described = |host: &Host| {
-        let group = host.groups.describe(GROUP).unwrap();
+        let group = host.coordinator.describe(GROUP).unwrap();
         (group.state(), group.members().filter(|it| !it.assignment.is_empty()).count())
     };
     let (mut host, mut leader, mut follower) = classic_group();
@@ -208,13 +208,15 @@ fn a_member_id_from_a_rebalance_is_lost_in_a_failover_before_the_assignment() {
 #[test]
 fn a_removed_consumer_finds_no_group_after_a_downgrade_that_another_member_caused() {
     let mut host = Host::new(GroupConfig::default());
-    host.consumer_heartbeat(&joining("expired", &["a"]));
+    host.consumer_heartbeat(&join_heartbeat("expired", &["a"]));
     host.advance(45_001);
-    host.consumer_heartbeat(&joining("m", &["a"]));
+    host.consumer_heartbeat(&join_heartbeat("m", &["a"]));
     host.join("i", &["a"], &[]);
-    host.consumer_heartbeat(&ConsumerHeartbeat { member_epoch: -1, ..joining("m", &[]) });
-    let responses = host
-        .consumer_heartbeat(&ConsumerHeartbeat { member_epoch: 2, ..joining("expired", &["a"]) });
+    host.consumer_heartbeat(&ConsumerHeartbeat { member_epoch: -1, ..join_heartbeat("m", &[]) });
+    let responses = host.consumer_heartbeat(&ConsumerHeartbeat {
+        member_epoch: 2,
+        ..join_heartbeat("expired", &["a"])
+    });
     assert_eq!(responses, [GroupAnswer::ConsumerHeartbeat(Err(ConsumerGroupError::NoGroup))]);
 }
 
@@ -223,7 +225,7 @@ fn a_sync_for_a_generation_that_a_failover_has_lost_leads_to_a_rejoin() {
     let mut host = Host::new(GroupConfig::default());
     let [mut slow, mut other] = ["i", "j"].map(|it| Client::new(it, &["a"]));
     (slow.protocols, other.protocols) = (&["range", "sticky"], &["range", "sticky"]);
-    form_stable_group(&mut host, [&mut other, &mut slow], HALVES);
+    form_stable_group(&mut host, [&mut other, &mut slow], ONE_PARTITION_EACH);
 
     // The second generation selects another protocol, and is never written.
     let mut stale = other.clone();

@@ -1,7 +1,7 @@
 //! A member's timeouts fire neither early nor late, even if writes fail or are delayed.
 
 use super::classic_client::call_without_appending;
-use super::host::{GROUP, Host, REQUEST, SESSION_MS, commit, joining};
+use super::host::{GROUP, Host, REQUEST, SESSION_TIMEOUT_MS, commit, join_heartbeat};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::group::{
     ClassicGroupError, ConsumerHeartbeat, GroupAnswer, GroupConfig, GroupCoordinator, GroupEffect,
@@ -13,14 +13,14 @@ use kafka_coordination::group::{
 fn mixed_group(rebalance_timeout_ms: i32) -> Host {
     let mut host = Host::new(GroupConfig::default());
     host.rebalance_timeout_ms = rebalance_timeout_ms;
-    host.consumer_heartbeat(&joining("m", &["a"]));
+    host.consumer_heartbeat(&join_heartbeat("m", &["a"]));
     host.join("i", &["a"], &[]);
     host
 }
 
 /// The id and the generation of the only classic member of the consumer group.
 fn classic_member(host: &mut Host) -> (Box<str>, i32) {
-    let mut members = host.groups.inspect().consumer_members(GROUP).into_iter();
+    let mut members = host.coordinator.inspect().consumer_members(GROUP).into_iter();
     let member = members.find(|it| it.classic.is_some()).expect("it is a member");
     (member.member_id, member.assignment.epoch)
 }
@@ -37,7 +37,7 @@ fn heartbeat(host: &mut Host) -> impl Fn(&mut GroupCoordinator, &mut GroupEnv<'_
 /// Lets writes succeed again, and asserts that the classic member's heartbeats succeed for 30
 /// seconds.
 fn assert_classic_member_stays(host: &mut Host) {
-    (host.max_bytes, host.replicates) = (usize::MAX, true);
+    (host.log_max_batch_bytes, host.advances_high_watermark) = (usize::MAX, true);
     let heartbeat = heartbeat(host);
     for _ in 0..10 {
         host.advance(3_000);
@@ -48,11 +48,11 @@ fn assert_classic_member_stays(host: &mut Host) {
 #[test]
 fn a_member_that_rejoins_survives_the_late_replication_of_its_removal() {
     let mut host = Host::new(GroupConfig::default());
-    host.consumer_heartbeat(&joining("m", &["a"]));
-    host.replicates = false;
+    host.consumer_heartbeat(&join_heartbeat("m", &["a"]));
+    host.advances_high_watermark = false;
     host.advance(45_000);
     assert_eq!(host.group().members.len(), 0);
-    host.consumer_heartbeat(&joining("m", &["a"]));
+    host.consumer_heartbeat(&join_heartbeat("m", &["a"]));
     host.advance(44_999);
     assert_eq!(host.group().members.len(), 1);
 }
@@ -67,12 +67,12 @@ fn a_member_whose_join_was_ended_by_a_failed_upgrade_still_expires() {
     // The second member starts a rebalance. Its session timeout elapses while it waits for the
     // first.
     host.join("j", &["b"], &[]);
-    host.advance(SESSION_MS - 1);
-    host.max_bytes = 0;
-    host.consumer_heartbeat(&joining("m", &["a"]));
-    assert_eq!(host.groups.stats().members, 2);
-    host.advance(100 * SESSION_MS);
-    assert_eq!(host.groups.stats().members, 0);
+    host.advance(SESSION_TIMEOUT_MS - 1);
+    host.log_max_batch_bytes = 0;
+    host.consumer_heartbeat(&join_heartbeat("m", &["a"]));
+    assert_eq!(host.coordinator.stats().members, 2);
+    host.advance(100 * SESSION_TIMEOUT_MS);
+    assert_eq!(host.coordinator.stats().members, 0);
 }
 
 #[test]
@@ -93,13 +93,13 @@ fn a_closed_coordinator_expires_no_offsets() {
     host.call(commit("g", [0]));
     host.call(GroupCoordinator::close);
     host.advance(600_000);
-    assert_eq!((host.log.len(), host.groups.next_deadline()), (1, None));
+    assert_eq!((host.log.len(), host.coordinator.next_deadline()), (1, None));
 }
 
 #[test]
 fn a_member_that_does_not_sync_is_removed_although_the_first_write_fails_late() {
     let mut host = Host::new(GroupConfig::default());
-    host.consumer_heartbeat(&joining("m", &["a"]));
+    host.consumer_heartbeat(&join_heartbeat("m", &["a"]));
     host.rebalance_timeout_ms = 1_000;
     host.join("i", &["a"], &[]);
     host.call(|it, env| {
@@ -122,9 +122,9 @@ fn a_classic_member_need_not_rejoin_for_a_rolled_back_target_assignment() {
     let mut host = mixed_group(20_000);
     host.sync("i", &[]);
     let heartbeat = heartbeat(&mut host);
-    host.max_bytes = 0;
+    host.log_max_batch_bytes = 0;
     let responses = host.call(|it, env| {
-        it.consumer_heartbeat(REQUEST, &joining("n", &["a"]), env);
+        it.consumer_heartbeat(REQUEST, &join_heartbeat("n", &["a"]), env);
         heartbeat(it, env);
     });
     let unavailable = ClassicGroupError::Coordinator { code: ErrorCode::CoordinatorNotAvailable };
@@ -138,7 +138,7 @@ fn a_classic_member_need_not_rejoin_after_a_timeout_and_a_rollback() {
     host.sync("i", &[]);
     let heartbeat = heartbeat(&mut host);
     let write = call_without_appending(&mut host, |it, env| {
-        it.consumer_heartbeat(REQUEST, &joining("n", &["a"]), env);
+        it.consumer_heartbeat(REQUEST, &join_heartbeat("n", &["a"]), env);
         heartbeat(it, env);
     });
     host.advance(6_000);
@@ -159,14 +159,14 @@ fn a_sync_completed_during_a_rolled_back_downgrade_cancels_the_sync_timeout() {
         protocol: None,
         assignments: &[],
     };
-    host.replicates = false;
+    host.advances_high_watermark = false;
     host.call(commit("other", [0]));
-    host.max_bytes = 0;
+    host.log_max_batch_bytes = 0;
     let end = host.log.len() as i64;
     let responses = host.call(|it, env| {
         it.sync(REQUEST, &sync, env);
-        let leaves = ConsumerHeartbeat { member_epoch: -1, ..joining("m", &["a"]) };
-        it.consumer_heartbeat(REQUEST, &leaves, env);
+        let leave_request = ConsumerHeartbeat { member_epoch: -1, ..join_heartbeat("m", &["a"]) };
+        it.consumer_heartbeat(REQUEST, &leave_request, env);
         it.committed(end, env);
     });
     assert!(matches!(responses[1], GroupAnswer::Sync(Ok(_))), "{responses:?}");
@@ -177,8 +177,8 @@ fn a_sync_completed_during_a_rolled_back_downgrade_cancels_the_sync_timeout() {
 #[test]
 fn a_loaded_classic_member_without_a_rebalance_timeout_has_time_to_join() {
     const PLACEHOLDER_TIMEOUT_MS: i32 = 0x1234_5678;
-    let other_joins = joining("n", &["a"]);
-    let downgrading_leave = ConsumerHeartbeat { member_epoch: -1, ..joining("m", &["a"]) };
+    let other_joins = join_heartbeat("n", &["a"]);
+    let downgrading_leave = ConsumerHeartbeat { member_epoch: -1, ..join_heartbeat("m", &["a"]) };
     for (request, members) in [(other_joins, 3), (downgrading_leave, 1)] {
         let mut host = mixed_group(PLACEHOLDER_TIMEOUT_MS);
         host.sync("i", &[]);
@@ -196,7 +196,7 @@ fn a_loaded_classic_member_without_a_rebalance_timeout_has_time_to_join() {
         assert_eq!(host.call(heartbeat), [rebalancing]);
         host.advance(1);
         host.call(|it, env| assert!(it.next_deadline() > Some(env.now.saturating_add(1_000))));
-        assert_eq!(host.groups.stats().members, members);
+        assert_eq!(host.coordinator.stats().members, members);
     }
 }
 
@@ -204,9 +204,9 @@ fn a_loaded_classic_member_without_a_rebalance_timeout_has_time_to_join() {
 fn the_initial_rebalance_delay_ends_in_time_after_a_failed_upgrade() {
     let mut host = Host::new(GroupConfig::default());
     host.join("i", &["a"], &[]);
-    host.max_bytes = 0;
-    host.consumer_heartbeat(&joining("m", &["a"]));
-    host.max_bytes = usize::MAX;
+    host.log_max_batch_bytes = 0;
+    host.consumer_heartbeat(&join_heartbeat("m", &["a"]));
+    host.log_max_batch_bytes = usize::MAX;
     // The member has to rejoin, and does so after the initial delay.
     host.advance(3_000);
     host.join("i", &["a"], &[]);
@@ -216,15 +216,17 @@ fn the_initial_rebalance_delay_ends_in_time_after_a_failed_upgrade() {
 #[test]
 fn a_classic_member_whose_join_timed_out_expires_with_its_session() {
     let mut host = Host::new(GroupConfig::default());
-    host.consumer_heartbeat(&joining("m", &["a"]));
-    host.replicates = false;
+    host.consumer_heartbeat(&join_heartbeat("m", &["a"]));
+    host.advances_high_watermark = false;
     host.join("i", &["a"], &[]);
     // The `JoinGroup` request times out, but its write is committed later.
     host.advance(5_000);
-    host.replicates = true;
+    host.advances_high_watermark = true;
     let end = host.log.len() as i64;
     host.call(|it, env| it.committed(end, env));
     assert_eq!(host.group().members.len(), 2);
-    host.advance(SESSION_MS);
-    assert!(host.groups.inspect().consumer_members(GROUP).iter().all(|it| it.classic.is_none()));
+    host.advance(SESSION_TIMEOUT_MS);
+    assert!(
+        host.coordinator.inspect().consumer_members(GROUP).iter().all(|it| it.classic.is_none())
+    );
 }

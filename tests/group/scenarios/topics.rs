@@ -1,6 +1,6 @@
-//! Which topic changes affect a group.
+//! How changed and deleted topics affect a group's epoch and offsets.
 
-use super::host::{GROUP, Host, REQUEST, joining};
+use super::host::{GROUP, Host, REQUEST, join_heartbeat};
 use super::requests::offset;
 use kafka_coordination::group::offsets::{
     Caller, CommitOffsets, OffsetToCommit, Offsets, OffsetsConfig, OffsetsEffect,
@@ -14,9 +14,9 @@ use kafka_coordination::{Monotonic, Timestamp, TopicId};
 #[test]
 fn a_group_keeps_its_epoch_until_a_new_regex_is_resolved() {
     let mut host = Host::new(GroupConfig::default());
-    let request = |string| ConsumerHeartbeat {
-        expression: Some(TopicExpression { text: string, compiles: true }),
-        ..joining("m", &[])
+    let request = |pattern| ConsumerHeartbeat {
+        expression: Some(TopicExpression { text: pattern, compiles: true }),
+        ..join_heartbeat("m", &[])
     };
     host.consumer_heartbeat(&request("a"));
     host.call(|it, env| {
@@ -25,17 +25,21 @@ fn a_group_keeps_its_epoch_until_a_new_regex_is_resolved() {
         it.resolved(GROUP, Some(&resolved), env);
     });
     host.consumer_heartbeat(&request("a"));
-    let epochs = host.groups.stats().epochs;
+    let epochs = host.coordinator.stats().epochs;
     host.consumer_heartbeat(&request("a|b"));
 
     host.add_partition();
     host.consumer_heartbeat(&request("a|b"));
-    assert_eq!(host.groups.stats().epochs, epochs, "a topic of the previous regex has changed");
+    assert_eq!(
+        host.coordinator.stats().epochs,
+        epochs,
+        "a topic of the previous regex has changed"
+    );
 
-    host.max_bytes = 0;
+    host.log_max_batch_bytes = 0;
     host.consumer_heartbeat(&ConsumerHeartbeat { rack_id: Some("r"), ..request("a|b") });
     host.consumer_heartbeat(&request("a|b"));
-    assert_eq!(host.groups.stats().epochs, epochs, "a write has failed");
+    assert_eq!(host.coordinator.stats().epochs, epochs, "a write has failed");
 }
 
 #[test]
@@ -57,15 +61,19 @@ fn deleting_topics_of_the_same_name_deletes_the_offsets_of_each_topic_id() {
     store.loaded();
     store.commit(REQUEST, &commit, None, now, time);
     store.delete_topics(&[("a", ids[0]), ("a", ids[1])], now, time);
-    let left: Vec<_> = store.inspect().committed.iter().map(|it| it.partition).collect();
-    assert_eq!(left, [2]);
+    let remaining: Vec<_> = store.inspect().committed.iter().map(|it| it.partition).collect();
+    assert_eq!(remaining, [2]);
 }
 
 #[test]
 fn standalone_offsets_of_a_topic_deleted_during_the_load_are_deleted_after_it() {
     let mut host = Host::new(GroupConfig::default());
     let topic_id = host.create_topic("t", 1);
-    host.commit_to(GROUP, None, &[OffsetToCommit { topic_id, ..offset("t", 0) }, offset("a", 1)]);
+    host.commit_offsets(
+        GROUP,
+        None,
+        &[OffsetToCommit { topic_id, ..offset("t", 0) }, offset("a", 1)],
+    );
     let mut store = Offsets::new(OffsetsConfig::default());
     store.delete_topics(&[("t", topic_id)], Monotonic::from_millis(0), Timestamp::from_millis(0));
     for (key, value) in &host.log {

@@ -16,7 +16,7 @@ use kafka_coordination::group::{GroupConfig, GroupFilter};
 use kafka_coordination::{ErrorCode, RequestId};
 use std::sync::Arc;
 
-fn listed(host: &Host, states: &[&str]) -> Vec<(String, &'static str, &'static str)> {
+fn list_groups(host: &Host, states: &[&str]) -> Vec<(String, &'static str, &'static str)> {
     let filter = GroupFilter { states, types: &[] };
     let groups = host.groups.list(&filter).unwrap();
     groups.map(|it| (it.group_id.into(), it.group_type, it.state)).collect()
@@ -26,15 +26,15 @@ fn listed(host: &Host, states: &[&str]) -> Vec<(String, &'static str, &'static s
 fn streams_groups_are_disabled_by_default_and_survive_being_disabled() {
     let mut host = host();
     let mut thread = Thread::join(&mut host, &join("a", &topology(1)));
-    let (on, batches) = (std::mem::take(&mut host.config), host.log.len());
+    let (enabled_config, batches) = (std::mem::take(&mut host.config), host.log.len());
     host.reload();
     let error = host.heartbeat(&minimal_heartbeat("a", thread.epoch)).unwrap_err();
     assert_eq!(error.code(), ErrorCode::UnsupportedVersion);
     assert_eq!(host.groups.describe_streams_group(GROUP), Err(StreamsGroupError::Disabled));
     host.advance(86_400_000);
-    assert_eq!(listed(&host, &[]), [(GROUP.into(), "streams", "NotReady")]);
+    assert_eq!(list_groups(&host, &[]), [(GROUP.into(), "streams", "NotReady")]);
 
-    host.config = on;
+    host.config = enabled_config;
     host.reload();
     assert_eq!(thread.heartbeat(&mut host).tasks, None);
     assert_eq!((thread.tasks.active.len(), host.log.len()), (4, batches));
@@ -77,14 +77,14 @@ fn a_validation_error_names_the_invalid_config() {
 fn the_state_not_ready_is_listed_under_both_names() {
     let mut host = host();
     host.heartbeat(&join("a", &topology(2))).unwrap();
-    let found = ["NotReady", "not_ready", "Stable"].map(|state| listed(&host, &[state]).len());
+    let found = ["NotReady", "not_ready", "Stable"].map(|state| list_groups(&host, &[state]).len());
     assert_eq!(found, [1, 1, 0]);
 }
 
 /// Checks its input, and assigns nonexistent and duplicate tasks to the only member.
-struct Faulty;
+struct FaultyAssignor;
 
-impl TaskAssignor for Faulty {
+impl TaskAssignor for FaultyAssignor {
     fn name(&self) -> &'static str {
         "faulty"
     }
@@ -104,7 +104,7 @@ impl TaskAssignor for Faulty {
 #[test]
 fn a_custom_assignor_gets_all_inputs_and_cannot_assign_nonexistent_tasks() {
     let streams = config_without_delays()
-        .with_assignors(vec![Arc::new(Faulty)])
+        .with_assignors(vec![Arc::new(FaultyAssignor)])
         .with_standby_replicas(2, 2)
         .with_rack_aware_tags(vec!["zone".into(), "row".into()]);
     let topology = topology(1);
@@ -181,5 +181,5 @@ fn offsets_are_retained_from_when_the_group_became_empty() {
     host.advance(6 * day);
     assert!(host.groups.has_offsets(GROUP));
     host.advance(day);
-    assert_eq!((host.groups.has_offsets(GROUP), listed(&host, &[]).len()), (false, 0));
+    assert_eq!((host.groups.has_offsets(GROUP), list_groups(&host, &[]).len()), (false, 0));
 }

@@ -33,8 +33,8 @@ fn limits_reject_new_groups_and_members_but_not_leaves() {
     );
     let mut threads = ["a", "b"].map(|id| Thread::join(&mut host, &join(id, &topology)));
     assert_rejected(&mut host, &join("c", &topology), GroupLimit::Members { max: 2 }.into());
-    let elsewhere = StreamsHeartbeat { group_id: "other", ..join("c", &topology) };
-    assert_rejected(&mut host, &elsewhere, GroupLimit::Groups { max: 1 }.into());
+    let join_other_group = StreamsHeartbeat { group_id: "other", ..join("c", &topology) };
+    assert_rejected(&mut host, &join_other_group, GroupLimit::Groups { max: 1 }.into());
     host.stabilize(&mut threads);
 
     // A load keeps all state, even beyond the limits.
@@ -97,10 +97,10 @@ fn task_offsets_beyond_the_memory_limit_are_dropped() {
 
 #[test]
 fn the_partition_count_of_a_missing_internal_topic_uses_no_memory() {
-    let claimed =
+    let missing_topic =
         InternalTopic { name: "claimed".into(), partitions: i32::MAX, ..Default::default() };
     let mut topology = topology(1);
-    topology.subtopologies[0].repartition_source_topics.push(claimed);
+    topology.subtopologies[0].repartition_source_topics.push(missing_topic);
     topology.subtopologies[0].state_changelog_topics.clear();
     let mut host = host();
     let request = StreamsHeartbeat { user_endpoint: Some(("host", 80)), ..join("a", &topology) };
@@ -111,7 +111,7 @@ fn the_partition_count_of_a_missing_internal_topic_uses_no_memory() {
 #[test]
 fn a_long_chain_of_subtopologies_is_configured_in_linear_time() {
     let count = 5_000;
-    let link = |id: usize| Subtopology {
+    let subtopology_at = |id: usize| Subtopology {
         id: id.to_string(),
         source_topics: (id == count - 1).then(|| "in".into()).into_iter().collect(),
         repartition_source_topics: (id < count - 1)
@@ -121,7 +121,8 @@ fn a_long_chain_of_subtopologies_is_configured_in_linear_time() {
         repartition_sink_topics: vec![format!("r{id}")],
         ..Default::default()
     };
-    let topology = StreamsTopology { epoch: 0, subtopologies: (0..count).map(link).collect() };
+    let topology =
+        StreamsTopology { epoch: 0, subtopologies: (0..count).map(subtopology_at).collect() };
     let lookups = Cell::new(0);
     let configured = configure(&topology, |topic| {
         lookups.set(lookups.get() + 1);
@@ -187,7 +188,7 @@ fn long_ids_are_truncated_in_status_and_error_messages() {
 }
 
 #[test]
-fn a_target_that_exceeds_a_batch_is_split_and_any_part_of_it_loads() {
+fn a_target_assignment_that_exceeds_a_batch_is_split_and_any_prefix_of_it_loads() {
     let topology = topology(2);
     let config =
         config(config_without_delays().with_standby_replicas(1, 2)).with_batch_max_bytes(900);

@@ -1,4 +1,4 @@
-//! Retried, lost and rejected requests, and logs with missing records.
+//! Members of streams groups: retried, lost and rejected requests, and logs with missing records.
 
 use super::{config, host};
 use crate::streams_host::{
@@ -89,15 +89,19 @@ fn a_member_that_takes_over_a_released_instance_id_gets_all_tasks() {
 fn a_shutdown_ends_when_the_only_static_member_has_restarted() {
     let (mut host, topology) = (host(), topology(1));
     host.heartbeat(&static_join("a", &topology)).unwrap();
-    let fails = StreamsHeartbeat { shutdown_application: true, ..minimal_heartbeat("a", 2) };
-    assert_eq!(host.heartbeat(&fails).unwrap().status[0].code, StatusCode::ShutdownApplication);
+    let shutdown_request =
+        StreamsHeartbeat { shutdown_application: true, ..minimal_heartbeat("a", 2) };
+    assert_eq!(
+        host.heartbeat(&shutdown_request).unwrap().status[0].code,
+        StatusCode::ShutdownApplication
+    );
     host.heartbeat(&static_leave("a")).unwrap();
     assert_eq!(host.heartbeat(&static_join("b", &topology)).unwrap().status, []);
 }
 
-struct Failing;
+struct FailingAssignor;
 
-impl TaskAssignor for Failing {
+impl TaskAssignor for FailingAssignor {
     fn name(&self) -> &'static str {
         "failing"
     }
@@ -109,7 +113,8 @@ impl TaskAssignor for Failing {
 
 #[test]
 fn a_rejected_heartbeat_stores_neither_task_offsets_nor_a_shutdown_request() {
-    let assignors = vec![Arc::new(assignor::StickyTaskAssignor) as _, Arc::new(Failing) as _];
+    let assignors =
+        vec![Arc::new(assignor::StickyTaskAssignor) as _, Arc::new(FailingAssignor) as _];
     let mut host =
         Host::new(config(config_without_delays().with_assignors(assignors)), &topology(1), 4);
     host.heartbeat(&join("a", &topology(1))).unwrap();

@@ -1,7 +1,7 @@
-//! Behavior of streams groups that the conformance vectors do not cover.
+//! Behavior of streams groups that no conformance vector (a test case in `tests/golden`) covers.
 
-mod barrier;
 mod config;
+mod description_plugin;
 mod limits;
 mod members;
 

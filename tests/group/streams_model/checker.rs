@@ -1,4 +1,5 @@
-//! Checks the invariants of streams groups (GS-n), for one state and for one transition.
+//! Checks the invariants of streams groups, for one state and for one transition. The parent module
+//! defines the labels GS-n.
 
 use super::client::process_of;
 use kafka_coordination::Monotonic;
@@ -8,19 +9,19 @@ use kafka_coordination::group::streams::{
 use kafka_coordination::group::{GroupCoordinator, MemberState, SharedList};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The streams groups by id, with their timers and without other soft state.
+/// The streams groups by id. Of the state that is not persisted, only the timers are included.
 pub(super) type Groups = BTreeMap<String, InspectedStreamsGroup>;
 
 pub(super) fn groups(coordinator: &mut GroupCoordinator) -> Groups {
     let inspect = coordinator.inspect();
     let groups = inspect.streams_groups().map(|(id, mut group)| {
-        remove_soft_state(&mut group.description);
+        clear_unpersisted_state(&mut group.description);
         (id.to_owned(), group)
     });
     groups.collect()
 }
 
-pub(super) fn remove_soft_state(group: &mut StreamsGroupDescription) {
+pub(super) fn clear_unpersisted_state(group: &mut StreamsGroupDescription) {
     for member in &mut group.members {
         (member.task_offsets, member.task_end_offsets) = (SharedList::EMPTY, SharedList::EMPTY);
     }
@@ -49,7 +50,12 @@ pub(super) fn deadlines(groups: &Groups) -> impl Iterator<Item = Monotonic> {
     timers.chain(groups.values().map(|group| group.delay)).flatten()
 }
 
-/// GS-1, GS-2, GS-3, GS-7, GS-8, GS-13.
+/// Checks the invariants that hold for a group at any time:
+///
+/// - GS-1 to GS-3: no task is active twice, twice in a process, or in two roles on a member.
+/// - GS-7: member epoch <= assignment epoch <= group epoch.
+/// - GS-8: a member's state and timers match its tasks to revoke.
+/// - GS-13: a group is `Empty` exactly if it has no members, and then needs no assignment.
 pub(super) fn check_state(group: &InspectedStreamsGroup) {
     let StreamsGroupDescription { epoch, assignment_epoch, state, members, .. } =
         &group.description;
@@ -82,7 +88,9 @@ pub(super) fn check_state(group: &InspectedStreamsGroup) {
     }
 }
 
-/// GS-7, GS-9 and GS-11, for a call that rolls nothing back.
+/// Checks a call that rolls nothing back: the group epoch is bumped by at most one (GS-7), the
+/// topology stays (GS-9), and only `write_description_epochs` changes the description epochs
+/// (GS-11).
 pub(super) fn check_transition(before: &Groups, after: &Groups, writes_description_epochs: bool) {
     for (id, before) in before {
         let epochs = before.description.topology_epochs.description;
@@ -110,7 +118,11 @@ pub(super) fn check_transition(before: &Groups, after: &Groups, writes_descripti
 
 /// GS-10: whether the target assignment is valid for `tasks` tasks per subtopology and `replicas`
 /// standby replicas.
-pub(super) fn is_target_for(group: &StreamsGroupDescription, tasks: i32, replicas: usize) -> bool {
+pub(super) fn is_valid_target_assignment(
+    group: &StreamsGroupDescription,
+    tasks: i32,
+    replicas: usize,
+) -> bool {
     let processes: BTreeSet<_> = group.members.iter().map(|it| &it.process_id).collect();
     let (mut found, mut in_process) = (Vec::new(), BTreeSet::new());
     for member in &group.members {

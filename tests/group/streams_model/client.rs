@@ -1,12 +1,12 @@
-//! A simulated stream thread of a Kafka Streams application: only its part in the group protocol.
+//! A simulated stream thread of a Kafka Streams application. It implements only the group protocol.
 
 use kafka_coordination::group::streams::{
     StreamsHeartbeat, StreamsHeartbeatResponse, Task, TaskOffset, TaskRole, Tasks,
 };
 use kafka_coordination::group_record::{InternalTopic, StreamsTopology, Subtopology};
 
-pub(super) const SOURCE: &str = "lines";
-const REBALANCE_MS: i32 = 9_000;
+pub(super) const SOURCE_TOPIC: &str = "lines";
+const REBALANCE_TIMEOUT_MS: i32 = 9_000;
 
 /// The repartition topic and the changelog of a group.
 pub(super) fn internal_topics(group_id: &str) -> [String; 2] {
@@ -19,7 +19,7 @@ pub(super) fn topology(group_id: &str) -> StreamsTopology {
     let internal = |name| vec![InternalTopic { name, ..InternalTopic::default() }];
     let split = Subtopology {
         id: "0".into(),
-        source_topics: vec![SOURCE.into()],
+        source_topics: vec![SOURCE_TOPIC.into()],
         repartition_sink_topics: vec![repartition.clone()],
         ..Subtopology::default()
     };
@@ -32,7 +32,7 @@ pub(super) fn topology(group_id: &str) -> StreamsTopology {
     StreamsTopology { epoch: 0, subtopologies: vec![split, count] }
 }
 
-/// Returns the process id in a member id. A static member that has changed processes has none.
+/// Returns the process id in a member id, or `None` for a static member that has changed processes.
 pub(super) fn process_of(member_id: &str) -> Option<&str> {
     member_id.split_once('@').map(|(_, process)| process)
 }
@@ -52,8 +52,8 @@ pub(super) struct Client {
     pub(super) assigned: Tasks,
     /// The assigned tasks, and the tasks that the client has not revoked yet.
     pub(super) running: Tasks,
-    /// The tasks of the last successful report. The client reports only changes, and after each
-    /// error.
+    /// The owned tasks in the last successful heartbeat. The client reports its tasks only when
+    /// they change, and after each error.
     pub(super) reported: Option<Tasks>,
     /// The id of the request in flight, and the tasks that it reported.
     pub(super) in_flight: Option<(u64, Tasks)>,
@@ -65,15 +65,15 @@ pub(super) struct Client {
 
 impl Client {
     /// Restarts the client with a new member id.
-    pub(super) fn restart(&mut self, serial: u64, process: u8) {
+    pub(super) fn restart(&mut self, unique_id: u64, process: u8) {
         let process_id = format!("p{process}");
-        let is_other = !self.process_id.is_empty() && self.process_id != process_id;
+        let is_other_process = !self.process_id.is_empty() && self.process_id != process_id;
         let has_changed_process =
-            self.has_changed_process || self.instance_id.is_some() && is_other;
+            self.has_changed_process || self.instance_id.is_some() && is_other_process;
         let member_id = if has_changed_process {
-            format!("m{serial}")
+            format!("m{unique_id}")
         } else {
-            format!("m{serial}@{process_id}")
+            format!("m{unique_id}@{process_id}")
         };
         let (group_id, instance_id) = (self.group_id, self.instance_id);
         *self = Self {
@@ -140,7 +140,7 @@ impl Client {
             member_epoch: self.epoch,
             endpoint_epoch: self.endpoint_epoch,
             instance_id: self.instance_id,
-            rebalance_timeout_ms: if joins { REBALANCE_MS } else { -1 },
+            rebalance_timeout_ms: if joins { REBALANCE_TIMEOUT_MS } else { -1 },
             topology: joins.then_some(&topology),
             active_tasks,
             standby_tasks,

@@ -1,8 +1,8 @@
-//! Checks GS-n under random operations. A panic in `checker` or `world` names the violated
-//! invariant.
+//! Checks the invariants of streams groups under random operations. A panic in `checker` or
+//! `simulation` names the violated invariant by its label, GS-n, from the parent module.
 
-use super::world::{CLIENTS, Fault, Op, World};
-use crate::mixed::fraction_of_cases;
+use super::simulation::{CLIENTS, Fault, Op, Simulation};
+use crate::mixed_protocols::fraction_of_cases;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::strategy::ValueTree as _;
@@ -11,7 +11,7 @@ use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 /// A maximum batch size that fits every write of these groups.
-const LARGE_BATCH: usize = 1 << 20;
+const LARGE_BATCH_BYTES: usize = 1 << 20;
 
 /// The clients of the second group.
 const SECOND_GROUP_CLIENTS: Range<u8> = 5..CLIENTS.len() as u8;
@@ -21,26 +21,26 @@ fn operation(clients: Range<u8>) -> impl Strategy<Value = Op> {
     let client = || clients.clone();
     prop_oneof![
         24 => client().prop_map(Op::Heartbeat),
-        20 => client().prop_map(Op::Step),
-        8 => any::<(u8, u8)>().prop_map(|(some, others)| Op::Round(some & others)),
+        20 => client().prop_map(Op::HeartbeatAndFlush),
+        8 => any::<(u8, u8)>().prop_map(|(some, others)| Op::HeartbeatRound(some & others)),
         5 => client().prop_map(Op::LoseResponse),
         4 => (client(), prop::option::weighted(0.3, 0..3_u8)).prop_map(|(it, to)| Op::Restart(it, to)),
         3 => (client(), any::<bool>()).prop_map(|(it, is_temporary)| Op::Leave(it, is_temporary)),
-        1 => any::<u8>().prop_map(Op::Stop),
-        3 => client().prop_map(Op::Commit),
+        1 => any::<u8>().prop_map(Op::StopGroup),
+        3 => client().prop_map(Op::CommitOffset),
         3 => (client(), any::<u8>()).prop_map(|(it, kind)| Op::InvalidRequest(it, kind)),
         8 => (0_u16..1_500).prop_map(Op::AdvanceClock),
         1 => (1_500_u16..30_000).prop_map(Op::AdvanceClock),
-        1 => any::<i16>().prop_map(Op::SetClock),
+        1 => any::<i16>().prop_map(Op::SkewWallClock),
         8 => Just(Op::WriteSucceeds),
         5 => any::<u8>().prop_map(Op::WriteFails),
-        6 => Just(Op::Replicated),
+        6 => Just(Op::AdvanceHighWatermark),
         4 => Just(Op::CreateTopics),
-        2 => any::<u8>().prop_map(Op::Topic),
-        2 => any::<(u8, u8)>().prop_map(|(group, replicas)| Op::Standbys(group, replicas)),
-        2 => any::<(u8, u8)>().prop_map(|(group, stored)| Op::StoredEpoch(group, stored)),
+        2 => any::<u8>().prop_map(Op::ChangeTopic),
+        2 => any::<(u8, u8)>().prop_map(|(group, replicas)| Op::SetStandbyReplicas(group, replicas)),
+        2 => any::<(u8, u8)>().prop_map(|(group, stored)| Op::SetDescriptionEpoch(group, stored)),
         3 => any::<u64>().prop_map(Op::Failover),
-        2 => any::<u8>().prop_map(Op::Delete),
+        2 => any::<u8>().prop_map(Op::DeleteGroup),
         2 => any::<u8>().prop_map(Op::ClassicJoin),
         1 => Just(Op::ExpireOffsets),
         1 => Just(Op::Converge),
@@ -56,15 +56,15 @@ fn operations(length: Range<usize>) -> impl Strategy<Value = Vec<Op>> {
 
 /// A small batch size splits a target assignment into writes, some of which can fail or be lost.
 fn batch_max_bytes() -> impl Strategy<Value = usize> {
-    prop_oneof![Just(LARGE_BATCH), 150..400_usize]
+    prop_oneof![Just(LARGE_BATCH_BYTES), 150..400_usize]
 }
 
-fn run(mut world: World, operations: &[Op]) -> World {
+fn run(mut simulation: Simulation, operations: &[Op]) -> Simulation {
     for &operation in operations {
-        world.apply_op(operation);
+        simulation.apply_op(operation);
     }
-    world.converge();
-    world
+    simulation.converge();
+    simulation
 }
 
 proptest! {
@@ -72,58 +72,60 @@ proptest! {
 
     #[test]
     fn invariants_hold_under_random_operations(operations in operations(1..100), batch in batch_max_bytes()) {
-        run(World::new(Fault::None, batch, 1), &operations);
+        run(Simulation::new(Fault::None, batch, 1), &operations);
     }
 }
 
 proptest! {
     #![proptest_config(fraction_of_cases(4))]
 
-    /// GS-4 after short scenarios of two clients. In longer scenarios a later rebalance often hides
-    /// a missed one. The group of these clients is often empty, deleted or converted.
+    /// GS-4: a group of two clients becomes stable. The scenarios are short, because a later
+    /// rebalance often hides that an earlier rebalance was missed. This group is often empty,
+    /// deleted or converted.
     #[test]
     fn a_small_group_converges(
         is_running in any::<bool>(),
         operations in vec(operation(SECOND_GROUP_CLIENTS), 1..30),
         batch in batch_max_bytes(),
     ) {
-        let mut world = World::new(Fault::None, batch, 1);
-        world.apply_op(Op::Stop(0));
+        let mut simulation = Simulation::new(Fault::None, batch, 1);
+        simulation.apply_op(Op::StopGroup(0));
         if is_running {
-            world.converge();
+            simulation.converge();
         }
-        run(world, &operations);
+        run(simulation, &operations);
     }
 }
 
 proptest! {
     #![proptest_config(fraction_of_cases(32))]
 
-    /// GS-14. Nothing depends on the order of a hash table.
+    /// GS-14: no output depends on the iteration order of a hash table.
     #[test]
     fn equal_inputs_give_equal_bytes(operations in operations(1..50)) {
         let [one, other] = [1, 77].map(|seed| {
-            let mut world = World::new(Fault::None, LARGE_BATCH, seed);
-            world.transcript = Some(Vec::new());
-            run(world, &operations).transcript
+            let mut simulation = Simulation::new(Fault::None, LARGE_BATCH_BYTES, seed);
+            simulation.recorded_outputs = Some(Vec::new());
+            run(simulation, &operations).recorded_outputs
         });
         prop_assert_eq!(one, other);
     }
 
-    /// GS-14. A group at the maximum epoch rejects changes, so it need not converge.
+    /// GS-14: no integer overflows. A group at the maximum epoch rejects changes, so it need not
+    /// converge.
     #[test]
     fn invariants_hold_at_the_maximum_epoch_and_time(operations in operations(1..100), epochs_left in 0..12) {
-        let mut world = World::new(Fault::None, LARGE_BATCH, 1);
-        world.begin_near_overflow(i32::MAX - epochs_left);
+        let mut simulation = Simulation::new(Fault::None, LARGE_BATCH_BYTES, 1);
+        simulation.begin_near_overflow(i32::MAX - epochs_left);
         for operation in operations.into_iter().filter(|it| !matches!(it, Op::Converge)) {
-            world.apply_op(operation);
+            simulation.apply_op(operation);
         }
     }
 }
 
-/// Tests the checker: each planted fault, a bug injected on purpose, violates an invariant.
+/// Tests the checker: each injected fault violates an invariant.
 #[test]
-fn planted_faults_are_detected() {
+fn injected_faults_are_detected() {
     let faults = [
         (Fault::KeepsRunning, "GS-1:"),
         (Fault::IgnoresProcesses, "GS-2"),
@@ -137,7 +139,9 @@ fn planted_faults_are_detected() {
         let mut runner = TestRunner::deterministic();
         let is_found = (0..200).any(|_| {
             let operations = operations(10..40).new_tree(&mut runner).unwrap().current();
-            let run = AssertUnwindSafe(|| _ = run(World::new(fault, LARGE_BATCH, 1), &operations));
+            let run = AssertUnwindSafe(|| {
+                _ = run(Simulation::new(fault, LARGE_BATCH_BYTES, 1), &operations);
+            });
             let panic = catch_unwind(run).err();
             panic.is_some_and(|it| {
                 it.downcast_ref::<String>().is_some_and(|it| it.contains(invariant))

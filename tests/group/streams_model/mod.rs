@@ -6,8 +6,8 @@
 //! - GS-3: a task is assigned to a member in at most one role.
 //! - GS-4: if only time passes, topics are created and members follow their assignments, the group
 //!   becomes `Stable` and each client runs its target, also after lost responses.
-//! - GS-5: a group equals the replay of its log, compacted or not, apart from its soft state. Its
-//!   description equals the replay of the committed log.
+//! - GS-5: a group equals the replay of its log, compacted or not, apart from state that is not
+//!   persisted. Its description equals the replay of the committed log.
 //! - GS-6: a rejected request writes nothing, and a failed write is rolled back completely.
 //! - GS-7: member epoch <= assignment epoch <= group epoch. A call bumps the group epoch by at most
 //!   one.
@@ -15,8 +15,9 @@
 //!   temporarily. Each member has a session timeout, and a rebalance timeout while it revokes.
 //! - GS-9: the topology of a group never changes while the group exists.
 //! - GS-10: a target assignment that is computed while topics are missing or misconfigured is
-//!   empty. Any other has each task as active once, min(replicas, processes - 1) standbys of each
-//!   stateful task, no standby of a stateless task, and no task twice in a process.
+//!   empty. Any other target assignment has each task as active once, min(replicas, processes - 1)
+//!   standbys of each stateful task, no standby of a stateless task, and no task twice in a
+//!   process.
 //! - GS-11: only `write_description_epochs` changes the description epochs, and it changes nothing
 //!   else. With a plugin no group is removed unless its stored epoch is -1, and each change of the
 //!   topology epochs emits an event.
@@ -28,5 +29,5 @@
 mod checker;
 mod client;
 mod invariants;
+mod simulation;
 mod topologies;
-mod world;

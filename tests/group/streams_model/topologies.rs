@@ -1,7 +1,8 @@
-//! GS-5, GS-6 and GS-14 for joins with arbitrary topologies, valid or not.
+//! Joins with arbitrary topologies, valid or not: the group equals the replay of its log (GS-5), a
+//! rejected join writes nothing (GS-6), and memory use is bounded (GS-14).
 
 use super::checker::{groups, without_timers};
-use crate::mixed::{Record, replayed};
+use crate::mixed_protocols::{Record, replayed};
 use kafka_coordination::group::streams::{StreamsConfig, StreamsHeartbeat};
 use kafka_coordination::group::{
     GroupConfig, GroupCoordinator, GroupEnv, GroupOutput, GroupResponse,
@@ -35,7 +36,7 @@ fn topology() -> impl Strategy<Value = StreamsTopology> {
     });
     let repartitions = vec(internal_topic(&[0, 2, i32::MAX, i32::MAX, -1, i32::MIN]), 0..2);
     let changelogs = vec(internal_topic(&[0, 0, 0, 0, 0, i32::MAX]), 0..2);
-    let parts = (
+    let fields = (
         0..12_u8,
         vec(name(), 0..3),
         vec(name(), 0..2),
@@ -44,7 +45,7 @@ fn topology() -> impl Strategy<Value = StreamsTopology> {
         vec(group, 0..2),
     );
     let subtopology =
-        parts.prop_map(|(id, sources, sinks, repartitions, changelogs, groups)| Subtopology {
+        fields.prop_map(|(id, sources, sinks, repartitions, changelogs, groups)| Subtopology {
             id: id.to_string(),
             source_topics: sources,
             source_topic_regex: Vec::new(),
@@ -111,8 +112,8 @@ proptest! {
                 }
             }
             prop_assert_eq!(results, [log.len() > end], "GS-6");
-            let logged = groups(&mut replayed(&config, &log));
-            prop_assert_eq!(without_timers(groups(&mut coordinator)), logged, "GS-5");
+            let log_replay = groups(&mut replayed(&config, &log));
+            prop_assert_eq!(without_timers(groups(&mut coordinator)), log_replay, "GS-5");
         }
     }
 }

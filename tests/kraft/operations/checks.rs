@@ -61,19 +61,19 @@ impl Host<'_> {
             }
             ReplicaEffect::Deliver { from, to } => {
                 assert!(
-                    self.applied.is_none_or(|next| from == next) && from < to,
+                    self.next_delivery_offset.is_none_or(|next| from == next) && from < to,
                     "a gap in the delivered offsets"
                 );
                 assert!(to <= self.replica.log().high_watermark(), "delivers uncommitted data");
-                self.applied = Some(to);
+                self.next_delivery_offset = Some(to);
                 self.completions.push_back(Completion::Applied(to));
             }
             ReplicaEffect::LoadSnapshot(id) => {
                 assert!(
-                    self.applied.is_none_or(|next| next < id.offset),
+                    self.next_delivery_offset.is_none_or(|next| next < id.offset),
                     "loads a snapshot of records that were already delivered"
                 );
-                self.applied = Some(id.offset);
+                self.next_delivery_offset = Some(id.offset);
                 self.completions.push_back(Completion::Applied(id.offset));
             }
             ReplicaEffect::LeaderChanged { epoch, .. } => {
@@ -118,7 +118,7 @@ impl Host<'_> {
         let (awaited, expired) = std::mem::take(&mut self.sent).into_iter().partition(is_awaited);
         let expired: Vec<_> = expired;
         self.sent = awaited;
-        self.stale.extend(expired);
+        self.stale_requests.extend(expired);
         let is_fetch = |it: &Request| matches!(it, Request::Fetch(_) | Request::FetchSnapshot(_));
         let fetches = self.sent.iter().filter(|(_, sent, ..)| is_fetch(sent)).count();
         let is_first = fetches == 0 || !is_fetch(&request);
@@ -142,8 +142,9 @@ impl Host<'_> {
         };
         let disk = self.disk.election.as_ref();
         let durable = disk.map(|disk| (disk.epoch(), disk.leader_id()));
-        // Of consecutive election states only the last is written. So a single voter that passes
-        // through a leaderless epoch in one call responds in it after a later epoch is durable.
+        // Of consecutive election states only the last is written. A single voter may enter and
+        // leave a leaderless epoch in one call, so its response in that epoch follows the write of
+        // a later epoch.
         let is_superseded =
             matches!(epoch_and_leader, Some((epoch, None)) if epoch < self.durable_epoch());
         assert!(
@@ -206,11 +207,11 @@ impl Host<'_> {
         assert!(now.high_watermark >= before.high_watermark, "the high watermark went back");
         assert!(log.start_offset() <= log.high_watermark(), "log start offset > high watermark");
         assert!(log.high_watermark() <= log.end_offset(), "high watermark > log end offset");
-        let is_replaced = self
+        let is_log_change_pending = self
             .completions
             .iter()
             .any(|it| matches!(it, Completion::Truncated(_) | Completion::Installed(_)));
-        if !is_replaced && replica.fatal().is_none() {
+        if !is_log_change_pending && replica.fatal().is_none() {
             let disk = self.disk.end_offset();
             assert_eq!(log.end_offset(), disk, "{log:?} {:?}", self.disk.snapshots.keys());
         }
@@ -223,7 +224,7 @@ impl Host<'_> {
         let latest = self.disk.control_log();
         let (voters, known) = (latest.voters(), replica.control_log().voters());
         assert!(
-            voters == known || is_replaced || replica.fatal().is_some(),
+            voters == known || is_log_change_pending || replica.fatal().is_some(),
             "{known:?}, not {voters:?} of {:?} {:?} {log:?}",
             self.disk.log,
             self.disk.snapshots
@@ -244,7 +245,7 @@ impl Host<'_> {
     /// Advances time, and checks that every pending request gets its response. A clock that has
     /// gone back is first reset to its maximum, because deadlines do not move back with it.
     pub(super) fn run_until_idle(&mut self) {
-        self.now = self.now.max(self.max_now);
+        self.now = self.now.max(self.max_time_seen);
         for _ in 0..4 {
             while !self.completions.is_empty() && !self.is_stopped {
                 self.complete_operation();

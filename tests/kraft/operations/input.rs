@@ -1,4 +1,4 @@
-//! Generates values from the input bytes.
+//! Generates arbitrary values from the fuzz input bytes.
 
 use super::LISTENER;
 use kafka_coordination::kraft::log::{ControlRecord, LeaderChange};
@@ -19,7 +19,7 @@ impl Input<'_> {
         byte
     }
 
-    pub(super) fn flag(&mut self) -> bool {
+    pub(super) fn boolean(&mut self) -> bool {
         self.byte() & 1 == 1
     }
 
@@ -28,16 +28,18 @@ impl Input<'_> {
         usize::from(self.byte()) % bound.max(1)
     }
 
-    pub(super) fn is_rare(&mut self) -> bool {
+    /// Returns `true` for about one input byte in 17.
+    pub(super) fn one_in_17(&mut self) -> bool {
         self.byte() > 240
     }
 
-    pub(super) fn is_uncommon(&mut self) -> bool {
+    /// Returns `true` for about one input byte in 6.
+    pub(super) fn one_in_6(&mut self) -> bool {
         self.byte() > 215
     }
 
     /// Returns a value that is usually near `base`, and sometimes extreme or arbitrary.
-    pub(super) fn near(&mut self, base: i64) -> i64 {
+    pub(super) fn value_near(&mut self, base: i64) -> i64 {
         match self.byte() {
             255 => i64::from_be_bytes(std::array::from_fn(|_| self.byte())),
             254 => i64::MAX - i64::from(self.byte() % 4),
@@ -49,51 +51,51 @@ impl Input<'_> {
     }
 
     #[allow(clippy::cast_possible_truncation, reason = "any number will do")]
-    pub(super) fn near_i32(&mut self, base: i32) -> i32 {
-        self.near(base.into()) as i32
+    pub(super) fn i32_near(&mut self, base: i32) -> i32 {
+        self.value_near(base.into()) as i32
     }
 
     pub(super) fn id(&mut self) -> i32 {
-        if self.is_rare() { self.near_i32(-1) } else { 1 + i32::from(self.byte() % 4) }
+        if self.one_in_17() { self.i32_near(-1) } else { 1 + i32::from(self.byte() % 4) }
     }
 
-    pub(super) fn directory(&mut self, id: i32) -> Option<DirectoryId> {
-        let other = u128::from(self.is_rare()) << 64;
+    pub(super) fn directory_id(&mut self, id: i32) -> Option<DirectoryId> {
+        let other = u128::from(self.one_in_17()) << 64;
         let known = DirectoryId::from_u128(other + 0xd0 + u128::from(id.unsigned_abs()));
-        known.filter(|_| !self.is_rare())
+        known.filter(|_| !self.one_in_17())
     }
 
     pub(super) fn key(&mut self) -> ReplicaKey {
         let id = self.id();
-        ReplicaKey { id, directory_id: self.directory(id) }
+        ReplicaKey { id, directory_id: self.directory_id(id) }
     }
 
     pub(super) fn endpoints(&mut self, id: i32) -> Endpoints {
-        if self.is_rare() {
+        if self.one_in_17() {
             return Endpoints::empty();
         }
         let other = Endpoint::new("OTHER", "h", 9);
-        let named = Endpoint::new(LISTENER, format!("h{id}"), 9_000);
+        let controller = Endpoint::new(LISTENER, format!("h{id}"), 9_000);
         match self.byte() {
-            0..200 => Endpoints::new([named]),
-            200..230 => Endpoints::new([named, other]),
+            0..200 => Endpoints::new([controller]),
+            200..230 => Endpoints::new([controller, other]),
             _ => Endpoints::new([other]),
         }
     }
 
     pub(super) fn voter(&mut self, id: i32) -> VoterNode {
-        let key = ReplicaKey { id, directory_id: self.directory(id) };
+        let key = ReplicaKey { id, directory_id: self.directory_id(id) };
         let endpoints = self.endpoints(id);
         VoterNode { key, endpoints, supported_versions: SupportedVersions::ALL }
     }
 
     pub(super) fn voters(&mut self) -> VoterSet {
-        let bits = if self.flag() { 0b111 } else { self.byte() };
+        let bits = if self.boolean() { 0b111 } else { self.byte() };
         let ids = (1..=4).filter(|id| bits & (1 << (id - 1)) != 0);
         VoterSet::new(ids.map(|id| self.voter(id)).collect::<Vec<_>>())
     }
 
-    pub(super) fn control(&mut self) -> Vec<ControlRecord> {
+    pub(super) fn control_records(&mut self) -> Vec<ControlRecord> {
         let count = self.below(4);
         let records = (0..count).map(|_| match self.below(4) {
             0 => ControlRecord::KRaftVersion(KRaftVersion::V1),
@@ -109,10 +111,25 @@ impl Input<'_> {
     }
 
     pub(super) fn error(&mut self) -> ErrorCode {
-        const CODES: [i16; 14] = [-1, 3, 6, 7, 8, 13, 35, 42, 74, 75, 98, 104, 125, 31];
+        const ERROR_CODES: [ErrorCode; 14] = [
+            ErrorCode::UnknownServerError,
+            ErrorCode::UnknownTopicOrPartition,
+            ErrorCode::NotLeaderOrFollower,
+            ErrorCode::RequestTimedOut,
+            ErrorCode::BrokerNotAvailable,
+            ErrorCode::NetworkException,
+            ErrorCode::UnsupportedVersion,
+            ErrorCode::InvalidRequest,
+            ErrorCode::FencedLeaderEpoch,
+            ErrorCode::UnknownLeaderEpoch,
+            ErrorCode::SnapshotNotFound,
+            ErrorCode::InconsistentClusterId,
+            ErrorCode::InvalidVoterKey,
+            ErrorCode::ClusterAuthorizationFailed,
+        ];
         match self.byte() {
             0..180 => ErrorCode::None,
-            other => ErrorCode::from_code(CODES[usize::from(other) % CODES.len()]).expect("known"),
+            other => ERROR_CODES[usize::from(other) % ERROR_CODES.len()],
         }
     }
 }

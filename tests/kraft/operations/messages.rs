@@ -1,4 +1,4 @@
-//! The messages of peers and clients.
+//! Generates arbitrary requests and responses of peers, and passes them to the replica.
 
 use super::{Host, LISTENER};
 use bytes::Bytes;
@@ -15,17 +15,18 @@ impl Host<'_> {
     pub(super) fn receive_request(&mut self) {
         let id = self.new_request_id();
         let header = RequestHeader {
-            cluster_id: if self.input.is_rare() { Some("other") } else { Some("cluster") },
-            is_metadata_partition: !self.input.is_rare(),
+            cluster_id: if self.input.one_in_17() { Some("other") } else { Some("cluster") },
+            is_metadata_partition: !self.input.one_in_17(),
             version: i16::from(self.input.byte() % 20),
-            listener: ListenerName::new(if self.input.is_rare() { "X" } else { LISTENER }),
+            listener: ListenerName::new(if self.input.one_in_17() { "X" } else { LISTENER }),
         };
-        let (sender, addressee, epoch) = (self.input.key(), self.input.key(), self.epoch());
-        let voter = self.input.is_rare().then_some(addressee);
+        let (sender, receiver, epoch) =
+            (self.input.key(), self.input.key(), self.arbitrary_epoch());
+        let voter = self.input.one_in_17().then_some(receiver);
         let leader_endpoints = self.input.endpoints(sender.id);
         match self.input.below(6) {
             0 | 1 => {
-                let (log_end, is_pre_vote) = (self.log_end(), self.input.flag());
+                let (log_end, is_pre_vote) = (self.arbitrary_log_end(), self.input.boolean());
                 let request = VoteRequest { voter, candidate: sender, epoch, log_end, is_pre_vote };
                 self.replica.handle_vote(id, &header, &request, &mut self.input, self.now);
             }
@@ -49,23 +50,25 @@ impl Host<'_> {
                 self.replica.handle_end_quorum_epoch(id, &header, &request, random, now);
             }
             4 => {
-                let log_end = self.log_end();
+                let log_end = self.arbitrary_log_end();
                 let request = FetchRecordsRequest {
                     replica: sender,
                     leader_epoch: epoch,
                     log_end,
-                    max_wait_ms: self.input.near_i32(500),
-                    max_bytes: self.input.near_i32(1),
+                    max_wait_ms: self.input.i32_near(500),
+                    max_bytes: self.input.i32_near(1),
                     high_watermark: match self.input.below(3) {
                         0 => KnownHighWatermark::Unsupported,
                         1 => KnownHighWatermark::Unknown,
-                        _ => KnownHighWatermark::At(self.input.near(self.observed.high_watermark)),
+                        _ => KnownHighWatermark::At(
+                            self.input.value_near(self.observed.high_watermark),
+                        ),
                     },
                 };
-                let holds = |batch: &&LogBatch| {
+                let contains_offset = |batch: &&LogBatch| {
                     (batch.base_offset..=batch.last_offset).contains(&log_end.offset)
                 };
-                let batch = self.disk.log.iter().find(holds);
+                let batch = self.disk.log.iter().find(contains_offset);
                 let base = batch.map_or(log_end.offset, |batch| batch.base_offset);
                 let (random, now) = (&mut self.input, self.now);
                 self.replica.handle_fetch(id, &header, &request, base, random, now);
@@ -76,8 +79,8 @@ impl Host<'_> {
                     replica: sender,
                     leader_epoch: epoch,
                     snapshot: known.unwrap_or(OffsetAndEpoch::BOOTSTRAP),
-                    position: self.input.near(0),
-                    max_bytes: self.input.near_i32(10),
+                    position: self.input.value_near(0),
+                    max_bytes: self.input.i32_near(10),
                 };
                 let (random, now) = (&mut self.input, self.now);
                 self.replica.handle_fetch_snapshot(id, &header, &request, Some(9), random, now);
@@ -86,7 +89,7 @@ impl Host<'_> {
     }
 
     pub(super) fn random_response<T>(&mut self, body: T) -> Answer<T> {
-        let (epoch, error) = (self.epoch(), self.input.error());
+        let (epoch, error) = (self.arbitrary_epoch(), self.input.error());
         let known = self.replica.leader_id();
         let leader_id = match self.input.byte() {
             0..150 => known,
@@ -94,26 +97,26 @@ impl Host<'_> {
             _ => Some(self.input.id()),
         };
         let node = |id| Node { id, host: "n".into(), port: 1 };
-        let nodes = leader_id.filter(|_| self.input.flag()).map(node).into_iter().collect();
+        let nodes = leader_id.filter(|_| self.input.boolean()).map(node).into_iter().collect();
         let partition =
-            (!self.input.is_rare()).then_some(PartitionAnswer { error, leader_id, epoch, body });
-        let error = if self.input.is_rare() { self.input.error() } else { ErrorCode::None };
+            (!self.input.one_in_17()).then_some(PartitionAnswer { error, leader_id, epoch, body });
+        let error = if self.input.one_in_17() { self.input.error() } else { ErrorCode::None };
         Answer { error, partition, nodes }
     }
 
     pub(super) fn respond(&mut self) {
         // Some requests get two responses, or a late response.
-        let is_stale = self.input.is_rare();
-        let (sent, stale) = (&mut self.sent, &mut self.stale);
-        let from = if is_stale { &mut *stale } else { sent };
+        let is_stale = self.input.one_in_17();
+        let (sent, stale_requests) = (&mut self.sent, &mut self.stale_requests);
+        let from = if is_stale { &mut *stale_requests } else { sent };
         if from.is_empty() {
             return;
         }
         let (correlation, request, ..) = from.remove(self.input.below(from.len()));
-        stale.push((correlation, request.clone(), self.now, 0));
-        stale.truncate(8);
+        stale_requests.push((correlation, request.clone(), self.now, 0));
+        stale_requests.truncate(8);
         let response = match request {
-            _ if self.input.is_rare() => Response::Failed(match self.input.below(3) {
+            _ if self.input.one_in_17() => Response::Failed(match self.input.below(3) {
                 0 => ErrorCode::UnsupportedVersion,
                 1 => ErrorCode::BrokerNotAvailable,
                 _ => ErrorCode::NetworkException,
@@ -130,12 +133,16 @@ impl Host<'_> {
             }
             Request::FetchSnapshot(fetch) => {
                 let bytes = Bytes::from(vec![0; self.input.below(4)]);
-                let rest = i64::from(self.input.byte() % 2) * self.input.near(3);
+                let rest = i64::from(self.input.byte() % 2) * self.input.value_near(3);
                 let length = i64::try_from(bytes.len()).expect("few");
                 let body = FetchedSnapshot {
-                    snapshot: if self.input.is_rare() { self.log_end() } else { fetch.snapshot },
+                    snapshot: if self.input.one_in_17() {
+                        self.arbitrary_log_end()
+                    } else {
+                        fetch.snapshot
+                    },
                     size: (fetch.position + length).saturating_add(rest),
-                    position: if self.input.is_rare() { 7 } else { fetch.position },
+                    position: if self.input.one_in_17() { 7 } else { fetch.position },
                     bytes,
                 };
                 Response::FetchSnapshot(self.random_response(body))
@@ -151,7 +158,7 @@ impl Host<'_> {
             Request::RemoveVoter(_) => Response::RemoveVoter(self.input.error()),
             _ => Response::ApiVersions {
                 error: self.input.error(),
-                supported_versions: self.input.flag().then_some(SupportedVersions::ALL),
+                supported_versions: self.input.boolean().then_some(SupportedVersions::ALL),
             },
         };
         self.replica.handle_response(correlation, response, &mut self.input, self.now);
@@ -161,32 +168,40 @@ impl Host<'_> {
         let mut base_offset = self.replica.log().end_offset();
         let epoch = self.replica.epoch();
         let records = (0..self.input.below(4)).map(|_| {
-            let control = self.input.flag().then(|| self.input.control());
+            let control = self.input.boolean().then(|| self.input.control_records());
             let count = match &control {
                 Some(control) => i64::try_from(control.len()).expect("few"),
                 None => 1 + i64::from(self.input.byte() % 4),
             };
-            let base =
-                if self.input.is_rare() { self.input.near(base_offset) } else { base_offset };
+            let base = if self.input.one_in_17() {
+                self.input.value_near(base_offset)
+            } else {
+                base_offset
+            };
             let last_offset = base.saturating_add(count - 1);
-            let is_invalid = self.input.is_rare();
-            let last_offset = if is_invalid { self.input.near(last_offset) } else { last_offset };
+            let is_invalid = self.input.one_in_17();
+            let last_offset =
+                if is_invalid { self.input.value_near(last_offset) } else { last_offset };
             base_offset = last_offset.saturating_add(1);
             let bytes = Bytes::new();
             let content = BatchContent::Encoded { bytes, control };
-            LogBatch { base_offset: base, last_offset, epoch: self.input.near_i32(epoch), content }
+            LogBatch { base_offset: base, last_offset, epoch: self.input.i32_near(epoch), content }
         });
         let records = records.collect();
         FetchedRecords {
-            high_watermark: self.input.flag().then(|| {
+            high_watermark: self.input.boolean().then(|| {
                 let known = self.replica.log().high_watermark();
                 let end = self.replica.log().end_offset();
-                if self.input.flag() { self.input.near(known) } else { self.input.near(end) }
+                if self.input.boolean() {
+                    self.input.value_near(known)
+                } else {
+                    self.input.value_near(end)
+                }
             }),
-            log_start_offset: self.input.near(0),
-            diverging: self.input.is_uncommon().then(|| self.log_end()),
-            snapshot: self.input.is_uncommon().then(|| {
-                let ahead = self.log_end();
+            log_start_offset: self.input.value_near(0),
+            diverging: self.input.one_in_6().then(|| self.arbitrary_log_end()),
+            snapshot: self.input.one_in_6().then(|| {
+                let ahead = self.arbitrary_log_end();
                 OffsetAndEpoch::new(ahead.offset.saturating_add(9), ahead.epoch)
             }),
             records,

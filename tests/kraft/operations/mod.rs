@@ -1,7 +1,7 @@
 //! Arbitrary inputs to one replica, decoded from bytes: arbitrary responses from peers, slow I/O, a
 //! clock that goes backwards, crashes. The invariants of a single replica are checked: nothing
 //! panics, the state in each message is durable, no vote or commit is rolled back, the log matches
-//! its index, every request gets one response, and an idle replica has a deadline.
+//! its `LogIndex`, every request gets one response, and an idle replica has a deadline.
 
 mod checks;
 mod disk;
@@ -28,8 +28,8 @@ use std::collections::{BTreeSet, VecDeque};
 
 const LISTENER: &str = "CONTROLLER";
 
-/// The number of calls at one instant after which a replica counts as spinning.
-const MAX_CALLS_AT_ONCE: usize = 20;
+/// The number of calls at one instant after which a replica counts as busy-looping.
+const MAX_CALLS_PER_INSTANT: usize = 20;
 
 /// The completion of a host operation that the replica waits for.
 #[derive(Debug)]
@@ -40,8 +40,8 @@ enum Completion {
     Applied(i64),
 }
 
-/// The values that must be monotonic.
-struct Observed {
+/// The replica's state at the last check. None of these values may go backwards.
+struct ObservedState {
     epoch: i32,
     leader_id: Option<i32>,
     voted: Option<ReplicaKey>,
@@ -49,7 +49,8 @@ struct Observed {
     generation: u64,
 }
 
-/// A request of the replica, with its send time and the replica's state generation at that time.
+/// A request that the replica sent, with the send time and the replica's transition count
+/// (`generation`) at that time.
 type SentRequest = (Correlation, Request, Monotonic, u64);
 
 /// The code around the replica: it supplies inputs, executes effects and checks invariants.
@@ -59,18 +60,18 @@ struct Host<'a> {
     replica: Replica,
     now: Monotonic,
     /// The maximum of `now` before the clock went back.
-    max_now: Monotonic,
+    max_time_seen: Monotonic,
     disk: Disk,
     completions: VecDeque<Completion>,
     sent: Vec<SentRequest>,
     /// Sent requests whose responses the replica no longer expects.
-    stale: Vec<SentRequest>,
+    stale_requests: Vec<SentRequest>,
     /// The received requests that have no response yet.
     pending_requests: BTreeSet<RequestId>,
     next_request: u64,
-    observed: Observed,
-    /// The next offset that the state machine needs.
-    applied: Option<i64>,
+    observed: ObservedState,
+    /// The offset of the next record that the state machine applies.
+    next_delivery_offset: Option<i64>,
     reported_high_watermark: i64,
     notified_epoch: i32,
     is_stopped: bool,
@@ -88,9 +89,9 @@ pub(crate) fn run_input(bytes: &[u8]) {
     host.run_until_idle();
 }
 
-fn observe(replica: &Replica) -> Observed {
+fn observe(replica: &Replica) -> ObservedState {
     let state = replica.inspect().state();
-    Observed {
+    ObservedState {
         epoch: state.epoch(),
         leader_id: state.leader_id(),
         voted: state.voted_key(),
@@ -103,7 +104,7 @@ impl<'a> Host<'a> {
     fn new(mut input: Input<'a>) -> Self {
         let key = ReplicaKey::new(1, DirectoryId::from_u128(0xd1).expect("not zero"));
         let quorum = QuorumConfig {
-            local_id: (!input.is_rare()).then_some(1),
+            local_id: (!input.one_in_17()).then_some(1),
             local_directory_id: key.directory_id.expect("has a directory id"),
             local_endpoints: Endpoints::new([Endpoint::new(LISTENER, "h1", 9_000)]),
             supported_versions: SupportedVersions::ALL,
@@ -114,8 +115,8 @@ impl<'a> Host<'a> {
         config.bootstrap =
             (1..4).map(|id| Node { id: -1 - id, host: "b".into(), port: 9 }).collect();
         config.append_linger_ms = [0, 10][input.below(2)];
-        config.auto_join = input.flag();
-        config.can_become_voter = !input.is_rare();
+        config.auto_join = input.boolean();
+        config.can_become_voter = !input.one_in_17();
         config.max_batches = [2, 0, 10][input.below(3)];
         config.max_batch_bytes = [200, 8 << 20][input.below(2)];
         config.retry_backoff_ms = [20, 0][input.below(2)];
@@ -132,28 +133,28 @@ impl<'a> Host<'a> {
             config,
             replica,
             now,
-            max_now: now,
+            max_time_seen: now,
             disk,
             completions: VecDeque::new(),
             sent: Vec::new(),
-            stale: Vec::new(),
+            stale_requests: Vec::new(),
             pending_requests: BTreeSet::new(),
             next_request: 0,
-            applied: None,
+            next_delivery_offset: None,
             reported_high_watermark: 0,
             notified_epoch: 0,
             is_stopped: false,
         }
     }
 
-    fn epoch(&mut self) -> i32 {
+    fn arbitrary_epoch(&mut self) -> i32 {
         let epoch = self.replica.epoch();
-        self.input.near_i32(epoch)
+        self.input.i32_near(epoch)
     }
 
-    fn log_end(&mut self) -> OffsetAndEpoch {
+    fn arbitrary_log_end(&mut self) -> OffsetAndEpoch {
         let end = self.replica.log().end();
-        OffsetAndEpoch::new(self.input.near(end.offset), self.input.near_i32(end.epoch))
+        OffsetAndEpoch::new(self.input.value_near(end.offset), self.input.i32_near(end.epoch))
     }
 
     fn new_request_id(&mut self) -> RequestId {
@@ -171,17 +172,17 @@ impl<'a> Host<'a> {
             20 => self.change_voters(),
             21 => self.admin_operation(),
             22 => self.snapshot(),
-            23 if self.input.is_rare() => self.crash(),
-            24 if self.input.is_rare() => {
-                self.max_now = self.max_now.max(self.now);
-                self.now = Monotonic::from_millis(self.input.near(self.now.as_millis()));
+            23 if self.input.one_in_17() => self.crash(),
+            24 if self.input.one_in_17() => {
+                self.max_time_seen = self.max_time_seen.max(self.now);
+                self.now = Monotonic::from_millis(self.input.value_near(self.now.as_millis()));
                 self.replica.handle_timeout(&mut self.input, self.now);
             }
-            _ => self.wait(),
+            _ => self.advance_time(),
         }
     }
 
-    fn wait(&mut self) {
+    fn advance_time(&mut self) {
         let ms = match self.input.byte() {
             0..100 => 0,
             100..200 => self.replica.next_deadline().map_or(0, |at| at.millis_since(self.now)),
@@ -201,8 +202,8 @@ impl<'a> Host<'a> {
                 break;
             }
             assert!(
-                call < MAX_CALLS_AT_ONCE,
-                "the replica spins: {:?}",
+                call < MAX_CALLS_PER_INSTANT,
+                "the replica busy-loops: {:?}",
                 self.replica.inspect().state()
             );
         }
@@ -232,7 +233,7 @@ impl<'a> Host<'a> {
                 self.replica.truncated(self.disk.end_offset(), random, now);
             }
             Some(Completion::Installed(snapshot)) => {
-                let records = random.control();
+                let records = random.control_records();
                 let mut read = ControlLog::new(VoterSet::empty());
                 let is_valid = read.load_snapshot(snapshot.offset, records.clone()).is_ok();
                 let records = if is_valid { records } else { Vec::new() };
@@ -247,22 +248,22 @@ impl<'a> Host<'a> {
     }
 
     pub(super) fn append(&mut self) {
-        let epoch = self.epoch();
+        let epoch = self.arbitrary_epoch();
         let records = (0..self.input.below(4)).map(|_| Bytes::from(vec![1; self.input.below(90)]));
         let _rejected = self.replica.prepare_append(epoch, records.collect(), self.now);
-        if self.input.flag() {
+        if self.input.boolean() {
             let _rejected = self.replica.schedule_append(self.now);
         }
     }
 
     pub(super) fn change_voters(&mut self) {
         let (id, voter) = (self.new_request_id(), self.input.key());
-        let cluster_id = (!self.input.is_rare()).then_some("cluster");
+        let cluster_id = (!self.input.one_in_17()).then_some("cluster");
         let endpoints = self.input.endpoints(voter.id);
-        let (leader_epoch, listener) = (self.epoch(), ListenerName::new(LISTENER));
+        let (leader_epoch, listener) = (self.arbitrary_epoch(), ListenerName::new(LISTENER));
         let acknowledge =
-            if self.input.flag() { Acknowledge::Appended } else { Acknowledge::Committed };
-        let (which, min_version) = (self.input.below(3), i16::from(self.input.is_rare()));
+            if self.input.boolean() { Acknowledge::Appended } else { Acknowledge::Committed };
+        let (which, min_version) = (self.input.below(3), i16::from(self.input.one_in_17()));
         let (random, now) = (&mut self.input, self.now);
         match which {
             0 => {
@@ -290,12 +291,12 @@ impl<'a> Host<'a> {
     }
 
     pub(super) fn admin_operation(&mut self) {
-        let epoch = self.epoch();
+        let epoch = self.arbitrary_epoch();
         match self.input.below(4) {
             0 => drop(self.replica.resign(epoch, self.now)),
-            1 if self.input.is_rare() => self.replica.shut_down(900, self.now),
+            1 if self.input.one_in_17() => self.replica.shut_down(900, self.now),
             2 => {
-                let timestamp = Timestamp::from_millis(self.input.near(0));
+                let timestamp = Timestamp::from_millis(self.input.value_near(0));
                 self.replica.describe_quorum(DescribeVersion::V2, self.now, timestamp);
             }
             _ => {
@@ -310,7 +311,7 @@ impl<'a> Host<'a> {
         if self.completions.iter().any(|completion| !matches!(completion, Completion::Applied(_))) {
             return;
         }
-        if self.input.flag() && !self.disk.log.is_empty() {
+        if self.input.boolean() && !self.disk.log.is_empty() {
             let batch = &self.disk.log[self.input.below(self.disk.log.len())];
             let snapshot = OffsetAndEpoch::new(batch.last_offset + 1, batch.epoch);
             if self.replica.may_make_snapshot(snapshot) {
@@ -337,9 +338,10 @@ impl<'a> Host<'a> {
         self.replica = started.expect("it starts on its own disk");
         self.completions.clear();
         self.sent.clear();
-        self.stale.clear();
+        self.stale_requests.clear();
         self.pending_requests.clear();
-        (self.applied, self.reported_high_watermark, self.notified_epoch) = (None, 0, 0);
+        (self.next_delivery_offset, self.reported_high_watermark, self.notified_epoch) =
+            (None, 0, 0);
         let before = std::mem::replace(&mut self.observed, observe(&self.replica));
         assert!(self.observed.epoch >= before.epoch, "the epoch went back");
         if self.observed.epoch == before.epoch && self.observed.leader_id.is_none() {

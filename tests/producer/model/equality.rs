@@ -1,8 +1,9 @@
-//! The state and its model agree, step by step (PS-19).
+//! Invariant PS-19: `ProducerStates` and its reference model agree after each step. A transaction
+//! is unconfirmed between its marker and `confirm_completed` (Kafka's `completeTxn`).
 
 use super::driver::{Driver, Step, StepOutcome, run};
 use super::operation::{operations, verify};
-use super::oracle::Outcome;
+use super::reference::Outcome;
 use crate::seed::cases;
 use kafka_coordination::producer::{
     BatchWindow, Guard, ProducerAppendError, ProducerVerdict, VerificationError,
@@ -37,43 +38,46 @@ pub(crate) fn compare(driver: &mut Driver, step: &Step) -> TestCaseResult {
         }
         StepOutcome::Expired { .. } | StepOutcome::Snapshot(_) | StepOutcome::Other => {}
     }
-    let (oracle, state) = (&driver.oracle, &step.after);
+    let (model, state) = (&driver.model, &step.after);
     let ids: Vec<_> = state.producers.iter().map(|it| it.producer_id).collect();
-    prop_assert_eq!(ids, oracle.producers());
+    prop_assert_eq!(ids, model.producers());
     for producer in &state.producers {
-        let known = oracle.producer_state(producer.producer_id).unwrap();
+        let expected_state = model.producer_state(producer.producer_id).unwrap();
         let entry = &producer.entry;
-        prop_assert_eq!(entry.epoch(), known.epoch);
-        prop_assert_eq!(entry.coordinator_epoch(), known.coordinator_epoch);
-        prop_assert_eq!(entry.last_timestamp().as_millis(), known.timestamp);
-        prop_assert_eq!(entry.current_transaction(), known.open);
-        let window: BatchWindow = known.batches.iter().map(|it| it.2).collect();
+        prop_assert_eq!(entry.epoch(), expected_state.epoch);
+        prop_assert_eq!(entry.coordinator_epoch(), expected_state.coordinator_epoch);
+        prop_assert_eq!(entry.last_timestamp().as_millis(), expected_state.timestamp);
+        prop_assert_eq!(entry.current_transaction(), expected_state.current_txn_first_offset);
+        let window: BatchWindow = expected_state.batches.iter().map(|it| it.2).collect();
         prop_assert_eq!(*entry.window(), window);
     }
     let ongoing: Vec<_> =
         { state.ongoing.iter() }.map(|it| (it.first_offset, it.producer_id)).collect();
-    prop_assert_eq!(ongoing, oracle.ongoing());
+    prop_assert_eq!(ongoing, model.ongoing());
     let unreplicated: Vec<_> = { state.unreplicated.iter() }
         .map(|it| (it.first_offset, it.producer_id, it.last_offset))
         .collect();
-    prop_assert_eq!(unreplicated, oracle.unreplicated());
+    prop_assert_eq!(unreplicated, model.unreplicated());
     let pending: Vec<_> = { state.verifications.iter() }
         .map(|(producer, it)| {
             let bump = it.supports_epoch_bump();
             (*producer, it.guard().number(), it.lowest_sequence(), it.epoch(), bump)
         })
         .collect();
-    let expected: Vec<_> = { oracle.pending.iter() }
-        .map(|(producer, it)| (*producer, it.guard, it.lowest, it.epoch, it.bump))
+    let expected: Vec<_> = { model.pending_verifications.iter() }
+        .map(|(producer, it)| {
+            (*producer, it.guard, it.lowest_sequence, it.epoch, it.supports_epoch_bump)
+        })
         .collect();
     prop_assert_eq!(pending, expected);
-    prop_assert_eq!(state.end_offset, oracle.end);
-    for (number, &(completed, last_stable_offset)) in driver.index.iter().enumerate() {
-        let (ended, offset) = oracle.index_entry(number);
-        prop_assert_eq!(completed.first_offset, ended.first);
-        prop_assert_eq!(completed.producer_id, ended.producer);
-        prop_assert_eq!(Some(completed.last_offset), ended.marker);
-        prop_assert_eq!(completed.is_aborted, ended.is_aborted);
+    prop_assert_eq!(state.end_offset, model.end_offset);
+    for (position, &(completed, last_stable_offset)) in driver.transaction_index.iter().enumerate()
+    {
+        let (expected_transaction, offset) = model.index_entry(position);
+        prop_assert_eq!(completed.first_offset, expected_transaction.first_offset);
+        prop_assert_eq!(completed.producer_id, expected_transaction.producer);
+        prop_assert_eq!(Some(completed.last_offset), expected_transaction.marker_offset);
+        prop_assert_eq!(completed.is_aborted, expected_transaction.is_aborted);
         prop_assert_eq!(last_stable_offset, offset);
     }
     Ok(())
@@ -96,8 +100,8 @@ fn the_operations_reach_every_outcome() {
     let mut runner = TestRunner::deterministic();
     let mut seen = BTreeSet::new();
     for _ in 0..RUNS {
-        let lists = (verify(), operations(80)).new_tree(&mut runner);
-        let (verify, operations) = lists.unwrap().current();
+        let input = (verify(), operations(80)).new_tree(&mut runner);
+        let (verify, operations) = input.unwrap().current();
         run(verify, &operations, |driver, step| {
             if let StepOutcome::Appended { pushes, .. } = &step.outcome {
                 seen.extend(pushes.iter().map(|push| match push.verdict {
@@ -109,8 +113,8 @@ fn the_operations_reach_every_outcome() {
             if let StepOutcome::Expired { removed: 1.. } = step.outcome {
                 seen.insert("expired".to_owned());
             }
-            if driver.index.len() > 3 {
-                seen.insert("several ended".to_owned());
+            if driver.transaction_index.len() > 3 {
+                seen.insert("several completed".to_owned());
             }
             if step.after.unconfirmed.len() > 1 {
                 seen.insert("several unconfirmed".to_owned());
@@ -118,7 +122,7 @@ fn the_operations_reach_every_outcome() {
             Ok(())
         })
         .unwrap();
-        let wanted = [
+        let expected_outcomes = [
             "new",
             "duplicate",
             "Sequence",
@@ -134,10 +138,10 @@ fn the_operations_reach_every_outcome() {
             "EpochInTransaction",
             "CoordinatorFenced",
             "expired",
-            "several ended",
+            "several completed",
             "several unconfirmed",
         ];
-        if wanted.iter().all(|&outcome| seen.contains(outcome)) {
+        if expected_outcomes.iter().all(|&outcome| seen.contains(outcome)) {
             return;
         }
     }

@@ -1,7 +1,10 @@
 //! The invariants that hold after each step, whatever producers, coordinators and the broker do:
 //! one test per invariant. They check what the state returns and exports, not what the model does.
+//!
+//! An entry's `window` is the producer's cached batch metadata. A transaction is unconfirmed
+//! between its marker and `confirm_completed` (Kafka's `completeTxn`).
 
-use super::driver::{Driver, EXPIRATION_MS, Push, Step, StepOutcome, config, run};
+use super::driver::{Driver, EXPIRATION_MS, PushedBatch, Step, StepOutcome, config, run};
 use super::operation::{AppendOutcome, operations, verify};
 use crate::seed::cases;
 use kafka_coordination::producer::{
@@ -30,19 +33,19 @@ where
     }
 }
 
-fn pushes(step: &Step) -> &[Push] {
+fn pushes(step: &Step) -> &[PushedBatch] {
     match &step.outcome {
         StepOutcome::Appended { pushes, .. } => pushes,
         _ => &[],
     }
 }
 
-/// The pushes of a step that were committed.
-fn committed(step: &Step) -> impl Iterator<Item = &Push> {
+/// Returns the batches that a step committed.
+fn committed(step: &Step) -> impl Iterator<Item = &PushedBatch> {
     let is_committed = matches!(
         step.outcome,
         StepOutcome::Appended {
-            append_outcome: AppendOutcome::Commit | AppendOutcome::CommitOnly,
+            append_outcome: AppendOutcome::Commit | AppendOutcome::CommitWithoutCompleting,
             ..
         }
     );
@@ -50,7 +53,7 @@ fn committed(step: &Step) -> impl Iterator<Item = &Push> {
 }
 
 #[test]
-fn ps_1_a_window_has_at_most_five_batches_with_rising_offsets() {
+fn ps_1_at_most_five_batches_are_cached_and_their_offsets_increase() {
     after_each_step(|| {
         |_, step| {
             for producer in &step.after.producers {
@@ -59,11 +62,11 @@ fn ps_1_a_window_has_at_most_five_batches_with_rising_offsets() {
                 prop_assert!(offsets.len() <= 5 && offsets.is_sorted_by(|one, next| one < next));
             }
             for push in committed(step) {
-                let producer = find(&step.after, push.batch.producer_id);
+                let producer = find_producer(&step.after, push.batch.producer_id);
                 for batch in producer.iter().flat_map(|it| it.entry.window().iter()) {
-                    let is_of_epoch = batch.last_offset != push.batch.last_offset
+                    let has_producer_epoch = batch.last_offset != push.batch.last_offset
                         || producer.is_some_and(|it| it.entry.epoch() == push.batch.producer_epoch);
-                    prop_assert!(is_of_epoch);
+                    prop_assert!(has_producer_epoch);
                 }
             }
             Ok(())
@@ -71,22 +74,25 @@ fn ps_1_a_window_has_at_most_five_batches_with_rising_offsets() {
     });
 }
 
-fn find(state: &ExportedProducers, id: i64) -> Option<&ProducerRow> {
+fn find_producer(state: &ExportedProducers, id: i64) -> Option<&ProducerRow> {
     state.producers.iter().find(|it| it.producer_id == id)
 }
 
 #[test]
 fn ps_2_batches_of_clients_have_consecutive_sequences() {
     after_each_step(|| {
-        let mut others = BTreeSet::new();
+        let mut non_client_producers = BTreeSet::new();
         move |_, step| {
             for push in committed(step) {
                 if push.context.origin != Origin::Client && !push.batch.is_marker() {
-                    others.insert(push.batch.producer_id);
+                    non_client_producers.insert(push.batch.producer_id);
                 }
             }
-            for producer in
-                step.after.producers.iter().filter(|it| !others.contains(&it.producer_id))
+            for producer in step
+                .after
+                .producers
+                .iter()
+                .filter(|it| !non_client_producers.contains(&it.producer_id))
             {
                 let batches: Vec<_> = producer.entry.window().iter().collect();
                 for pair in batches.windows(2) {
@@ -127,7 +133,7 @@ fn ps_4_unreplicated_transactions_are_not_ongoing_and_not_below_the_high_waterma
                 step.after.ongoing.iter().map(|it| it.first_offset).collect();
             for transaction in &step.after.unreplicated {
                 prop_assert!(!ongoing.contains(&transaction.first_offset));
-                prop_assert!(transaction.last_offset >= driver.oracle.high_watermark);
+                prop_assert!(transaction.last_offset >= driver.model.high_watermark);
             }
             Ok(())
         }
@@ -161,21 +167,21 @@ fn ps_6_a_retry_of_any_of_the_last_five_batches_is_a_duplicate() {
         |driver, step| {
             for producer in &step.after.producers {
                 let batches: Vec<_> = producer.entry.window().iter().collect();
-                let mut spans = BTreeSet::new();
-                for known in batches.iter().filter(|it| it.last_sequence >= 0) {
+                let mut sequence_ranges = BTreeSet::new();
+                for cached in batches.iter().filter(|it| it.last_sequence >= 0) {
                     // A coordinator's batch may have the same sequences. Then the older batch is
                     // returned.
-                    if !spans.insert((known.first_sequence(), known.last_sequence)) {
+                    if !sequence_ranges.insert((cached.first_sequence(), cached.last_sequence)) {
                         continue;
                     }
-                    let end = driver.oracle.end;
+                    let end_offset = driver.model.end_offset;
                     let batch = ProducerBatch {
                         producer_id: producer.producer_id,
                         producer_epoch: producer.entry.epoch(),
-                        base_offset: end,
-                        last_offset: end + i64::from(known.offset_delta),
+                        base_offset: end_offset,
+                        last_offset: end_offset + i64::from(cached.offset_delta),
                         content: Content::Data {
-                            base_sequence: known.first_sequence(),
+                            base_sequence: cached.first_sequence(),
                             max_timestamp: Timestamp::from_millis(0),
                             is_transactional: false,
                         },
@@ -184,7 +190,7 @@ fn ps_6_a_retry_of_any_of_the_last_five_batches_is_a_duplicate() {
                     let mut append = driver.states.begin(Origin::Client);
                     for _ in 0..2 {
                         let verdict = driver.states.push(&mut append, &batch);
-                        prop_assert_eq!(verdict, Ok(ProducerVerdict::Duplicate(*known)));
+                        prop_assert_eq!(verdict, Ok(ProducerVerdict::Duplicate(*cached)));
                     }
                 }
             }
@@ -194,11 +200,11 @@ fn ps_6_a_retry_of_any_of_the_last_five_batches_is_a_duplicate() {
 }
 
 #[test]
-fn ps_7_epochs_of_a_known_producer_do_not_go_down() {
+fn ps_7_epochs_of_a_known_producer_never_decrease() {
     after_each_step(|| {
         |_, step| {
             for producer in &step.after.producers {
-                if let Some(before) = find(&step.before, producer.producer_id) {
+                if let Some(before) = find_producer(&step.before, producer.producer_id) {
                     prop_assert!(producer.entry.epoch() >= before.entry.epoch());
                     let coordinator = producer.entry.coordinator_epoch();
                     prop_assert!(coordinator >= before.entry.coordinator_epoch());
@@ -210,25 +216,30 @@ fn ps_7_epochs_of_a_known_producer_do_not_go_down() {
 }
 
 #[test]
-fn ps_9_the_last_stable_offset_stays_below_open_transactions_and_does_not_go_back() {
+fn ps_9_the_last_stable_offset_stays_below_open_transactions_and_never_decreases() {
     after_each_step(|| {
-        let mut last = 0;
+        let mut previous = 0;
         move |driver, step| {
-            let high_watermark = driver.oracle.high_watermark;
-            let stable = driver.states.last_stable_offset(high_watermark, 0);
-            prop_assert!(stable <= high_watermark);
+            let high_watermark = driver.model.high_watermark;
+            let last_stable_offset = driver.states.last_stable_offset(high_watermark, 0);
+            prop_assert!(last_stable_offset <= high_watermark);
             for transaction in &step.after.ongoing {
-                prop_assert!(stable <= transaction.first_offset);
+                prop_assert!(last_stable_offset <= transaction.first_offset);
             }
-            prop_assert!(stable >= last, "{} after {}", stable, last);
-            last = stable;
+            prop_assert!(
+                last_stable_offset >= previous,
+                "{} after {}",
+                last_stable_offset,
+                previous
+            );
+            previous = last_stable_offset;
             Ok(())
         }
     });
 }
 
 #[test]
-fn ps_10_expiry_removes_exactly_the_producers_that_are_due() {
+fn ps_10_expiration_removes_exactly_the_expired_producers() {
     after_each_step(|| {
         |driver, step| {
             let StepOutcome::Expired { removed } = step.outcome else { return Ok(()) };
@@ -236,7 +247,7 @@ fn ps_10_expiry_removes_exactly_the_producers_that_are_due() {
                 let age = driver.now - producer.entry.last_timestamp().as_millis();
                 let is_open = producer.entry.current_transaction().is_some();
                 let stays = is_open || age < i64::from(EXPIRATION_MS);
-                let after = find(&step.after, producer.producer_id);
+                let after = find_producer(&step.after, producer.producer_id);
                 prop_assert_eq!(after, stays.then_some(producer));
             }
             prop_assert_eq!(step.before.producers.len() - step.after.producers.len(), removed);
@@ -270,11 +281,11 @@ fn ps_11_a_snapshot_holds_each_producer_with_its_newest_batch() {
                     producer.entry.window().last_sequence()
                 );
             }
-            for at in 0..bytes.len() {
-                prop_assert!(Snapshot::parse(&bytes[..at]).is_err());
-                let mut damaged = bytes.clone();
-                damaged[at] ^= 1 << (at % 8);
-                prop_assert!(Snapshot::parse(&damaged).is_err(), "byte {}", at);
+            for index in 0..bytes.len() {
+                prop_assert!(Snapshot::parse(&bytes[..index]).is_err());
+                let mut corrupt = bytes.clone();
+                corrupt[index] ^= 1 << (index % 8);
+                prop_assert!(Snapshot::parse(&corrupt).is_err(), "byte {}", index);
             }
             Ok(())
         }
@@ -316,14 +327,15 @@ fn ps_14_a_transaction_starts_with_the_guard_of_the_pending_verification() {
             if driver.states.config() != &config(Verify::On) {
                 return Ok(());
             }
-            for (at, push) in pushes(step).iter().enumerate() {
-                let of_client = matches!(push.context.origin, Origin::Client | Origin::Coordinator);
+            for (index, push) in pushes(step).iter().enumerate() {
+                let needs_verification =
+                    matches!(push.context.origin, Origin::Client | Origin::Coordinator);
                 let starts = push.verdict == Ok(ProducerVerdict::New)
-                    && of_client
+                    && needs_verification
                     && !push.batch.is_marker()
                     && push.batch.is_transactional()
-                    && !push.was_open;
-                let is_first = pushes(step)[..at]
+                    && !push.had_open_transaction;
+                let is_first = pushes(step)[..index]
                     .iter()
                     .all(|it| it.batch.producer_id != push.batch.producer_id);
                 if starts && is_first {
@@ -349,11 +361,11 @@ fn ps_15_a_marker_of_transaction_version_2_sets_the_epoch_and_ends_the_transacti
             let entry = driver.states.producer(batch.producer_id).unwrap();
             prop_assert_eq!(entry.epoch(), batch.producer_epoch);
             prop_assert_eq!(entry.current_transaction(), None);
-            let before = find(&step.before, batch.producer_id).map(|it| it.entry.epoch());
+            let before = find_producer(&step.before, batch.producer_id).map(|it| it.entry.epoch());
             prop_assert!(before == Some(batch.producer_epoch) || entry.window().is_empty());
 
-            let end = batch.last_offset + 1;
-            let retry = ProducerBatch { base_offset: end, last_offset: end, ..batch };
+            let end_offset = batch.last_offset + 1;
+            let retry = ProducerBatch { base_offset: end_offset, last_offset: end_offset, ..batch };
             let version = kafka_coordination::producer::TransactionVersion::V2;
             let mut append =
                 driver.states.begin(Origin::Coordinator).with_transaction_version(version);
@@ -424,14 +436,15 @@ proptest! {
     ) {
         let mut states = ProducerStates::new(config(Verify::On));
         states.list_snapshots(files.iter().copied());
-        let gone: BTreeSet<_> =
+        let removed: BTreeSet<_> =
             states.forget_stray_snapshots(segments.iter().copied()).into_iter().collect();
-        let left: BTreeSet<_> = states.snapshots().iter().collect();
-        prop_assert!(gone.is_disjoint(&left));
-        prop_assert_eq!(gone.union(&left).copied().collect::<BTreeSet<_>>(), files.clone());
-        let stray: Vec<_> = left.difference(&segments).copied().collect();
-        let above = files.last().filter(|last| segments.last().is_none_or(|it| *last > it));
-        prop_assert_eq!(stray, above.copied().into_iter().collect::<Vec<_>>());
-        prop_assert!(files.intersection(&segments).all(|offset| left.contains(offset)));
+        let remaining: BTreeSet<_> = states.snapshots().iter().collect();
+        prop_assert!(removed.is_disjoint(&remaining));
+        prop_assert_eq!(removed.union(&remaining).copied().collect::<BTreeSet<_>>(), files.clone());
+        let stray: Vec<_> = remaining.difference(&segments).copied().collect();
+        let above_segments =
+            files.last().filter(|last| segments.last().is_none_or(|it| *last > it));
+        prop_assert_eq!(stray, above_segments.copied().into_iter().collect::<Vec<_>>());
+        prop_assert!(files.intersection(&segments).all(|offset| remaining.contains(offset)));
     }
 }

@@ -49,5 +49,5 @@ mod driver;
 mod equality;
 mod invariants;
 mod operation;
-mod oracle;
 mod recovery;
+mod reference;

@@ -21,25 +21,25 @@ fn replicate(
         assert_eq!(append.push(batch), Ok(ProducerVerdict::New));
     }
     append.commit(Timestamp::from_millis(0));
-    let mut ended = Vec::new();
+    let mut transactions = Vec::new();
     while let Some(completed) = states.next_completed() {
-        ended.push(completed);
+        transactions.push(completed);
         states.confirm_completed();
     }
-    ended
+    transactions
 }
 
 /// Runs the operations except for expiration, high watermark updates and snapshots, which followers
-/// do not replicate. Then confirms all completed transactions.
+/// do not replicate. Then completes all transactions that have a marker.
 fn leader(verify: Verify, operations: &[Operation]) -> Driver {
-    let kept: Vec<_> = { operations.iter() }
+    let replicated: Vec<_> = { operations.iter() }
         .filter(|it| {
             !matches!(it, Operation::Expire | Operation::HighWatermark(_) | Operation::Snapshot)
         })
         .cloned()
-        .chain([Operation::Confirm])
+        .chain([Operation::CompleteTransactions])
         .collect();
-    run(verify, &kept, |_, _| Ok(())).unwrap()
+    run(verify, &replicated, |_, _| Ok(())).unwrap()
 }
 
 proptest! {
@@ -53,14 +53,14 @@ proptest! {
     ) {
         let leader = leader(verify, &operations);
         let mut follower = ProducerStates::new(config(verify));
-        let mut index = Vec::new();
+        let mut transaction_index = Vec::new();
         let mut rest = leader.log.as_slice();
         for size in append_sizes.iter().cycle() {
             if rest.is_empty() {
                 break;
             }
             let (batches, remaining) = rest.split_at((*size).min(rest.len()));
-            index.extend(replicate(&mut follower, batches));
+            transaction_index.extend(replicate(&mut follower, batches));
             rest = remaining;
         }
         // Only the leader has verifications.
@@ -68,19 +68,19 @@ proptest! {
         let verifications = Vec::new();
         let expected = ExportedProducers { verifications, next_guard, ..leader.states.export() };
         prop_assert_eq!(follower.export(), expected);
-        prop_assert_eq!(index, leader.index);
+        prop_assert_eq!(transaction_index, leader.transaction_index);
     }
 
     #[test]
     fn ps_12_a_snapshot_and_a_replay_restore_the_state(
         verify in verify(),
         operations in operations(80),
-        at in any::<prop::sample::Index>(),
+        split_index in any::<prop::sample::Index>(),
     ) {
         let leader = leader(verify, &operations);
-        let at = at.index(leader.log.len() + 1);
+        let split_index = split_index.index(leader.log.len() + 1);
         let mut before = ProducerStates::new(config(verify));
-        replicate(&mut before, &leader.log[..at]);
+        replicate(&mut before, &leader.log[..split_index]);
         let mut bytes = Vec::new();
         before.encode_snapshot(&mut bytes);
 
@@ -90,8 +90,8 @@ proptest! {
         let now = Timestamp::from_millis(0);
         after.load_snapshot(offset, Snapshot::parse(&bytes).unwrap().iter(), now).unwrap();
         prop_assert_eq!(after.map_end_offset(), offset);
-        replicate(&mut after, &leader.log[at..]);
-        check(&after.export(), &leader.states.export(), offset)?;
+        replicate(&mut after, &leader.log[split_index..]);
+        check_rebuilt_state(&after.export(), &leader.states.export(), offset)?;
     }
 
     #[test]
@@ -133,12 +133,12 @@ proptest! {
             files.remove(&stray);
         }
         let loaded = rebuild(&mut states, &segments, log_end, from, &mut files, &leader.log);
-        check(&states.export(), &leader.states.export(), loaded)?;
+        check_rebuilt_state(&states.export(), &leader.states.export(), loaded)?;
         prop_assert_eq!(states.map_end_offset(), log_end);
         // The snapshots of the last two segments and of the log end offset exist again, unless the
         // log is empty.
-        let known: Vec<_> = states.snapshots().iter().collect();
-        prop_assert_eq!(&known, &files.keys().copied().collect::<Vec<_>>());
+        let snapshot_offsets: Vec<_> = states.snapshots().iter().collect();
+        prop_assert_eq!(&snapshot_offsets, &files.keys().copied().collect::<Vec<_>>());
         if log_end > 0 {
             prop_assert_eq!(states.snapshots().latest(), Some(log_end));
         }
@@ -155,8 +155,8 @@ fn rebuild(
     log: &[ProducerBatch],
 ) -> i64 {
     let now = Timestamp::from_millis(0);
-    let bases = segments.iter().copied();
-    let mut rebuild = states.rebuild(bases, 0, log_end, MissingSnapshots::Scan, from);
+    let base_offsets = segments.iter().copied();
+    let mut rebuild = states.rebuild(base_offsets, 0, log_end, MissingSnapshots::Scan, from);
     let mut loaded = 0;
     while let Some(step) = rebuild.next_step(states) {
         match step {
@@ -189,14 +189,14 @@ fn rebuild(
 }
 
 /// Compares a state that was rebuilt from the snapshot at `offset` with the original state.
-fn check(
+fn check_rebuilt_state(
     rebuilt: &ExportedProducers,
-    kept: &ExportedProducers,
+    original: &ExportedProducers,
     offset: i64,
 ) -> Result<(), TestCaseError> {
-    prop_assert_eq!(rebuilt.producers.len(), kept.producers.len());
-    for (one, other) in rebuilt.producers.iter().zip(&kept.producers) {
-        let bare = |it: &ProducerRow| {
+    prop_assert_eq!(rebuilt.producers.len(), original.producers.len());
+    for (rebuilt_row, original_row) in rebuilt.producers.iter().zip(&original.producers) {
+        let producer_fields = |it: &ProducerRow| {
             (
                 it.producer_id,
                 it.entry.epoch(),
@@ -204,13 +204,17 @@ fn check(
                 it.entry.last_timestamp(),
             )
         };
-        prop_assert_eq!(bare(one), bare(other));
-        prop_assert_eq!(one.entry.current_transaction(), other.entry.current_transaction());
+        prop_assert_eq!(producer_fields(rebuilt_row), producer_fields(original_row));
+        prop_assert_eq!(
+            rebuilt_row.entry.current_transaction(),
+            original_row.entry.current_transaction()
+        );
         // All batches since the snapshot are there, and the newest one before it.
-        let all: Vec<_> = other.entry.window().iter().collect();
-        let old = all.iter().filter(|batch| batch.last_offset < offset).count();
-        let expected: BatchWindow = all[old.saturating_sub(1)..].iter().copied().collect();
-        let found: Vec<_> = one.entry.window().iter().collect();
+        let all: Vec<_> = original_row.entry.window().iter().collect();
+        let before_snapshot = all.iter().filter(|batch| batch.last_offset < offset).count();
+        let expected: BatchWindow =
+            all[before_snapshot.saturating_sub(1)..].iter().copied().collect();
+        let found: Vec<_> = rebuilt_row.entry.window().iter().collect();
         let fields = |batches: &[kafka_coordination::producer::CachedBatch]| -> Vec<_> {
             let fields = batches.iter();
             fields.map(|it| (it.last_sequence, it.last_offset, it.offset_delta)).collect()
@@ -218,10 +222,10 @@ fn check(
         let expected: Vec<_> = expected.iter().collect();
         prop_assert_eq!(fields(&found), fields(&expected));
     }
-    prop_assert_eq!(&rebuilt.ongoing, &kept.ongoing);
-    let since: Vec<_> =
-        { kept.unreplicated.iter() }.filter(|it| it.last_offset >= offset).copied().collect();
-    prop_assert_eq!(&rebuilt.unreplicated, &since);
-    prop_assert_eq!(rebuilt.map_end_offset, kept.map_end_offset);
+    prop_assert_eq!(&rebuilt.ongoing, &original.ongoing);
+    let since_snapshot: Vec<_> =
+        { original.unreplicated.iter() }.filter(|it| it.last_offset >= offset).copied().collect();
+    prop_assert_eq!(&rebuilt.unreplicated, &since_snapshot);
+    prop_assert_eq!(rebuilt.map_end_offset, original.map_end_offset);
     Ok(())
 }

@@ -21,7 +21,7 @@ fn records() -> impl Strategy<Value = Vec<Record>> {
         let (base_offset, (producer_id, producer_epoch, base_sequence), transactional, epoch) =
             batch;
         let records =
-            contents.into_iter().zip(0..).map(|((key, value, timestamp), number)| Record {
+            contents.into_iter().zip(0..).map(|((key, value, timestamp), index)| Record {
                 transactional,
                 control: false,
                 delete_horizon: false,
@@ -29,8 +29,8 @@ fn records() -> impl Strategy<Value = Vec<Record>> {
                 producer_id,
                 producer_epoch,
                 timestamp_type: Type::Creation,
-                offset: base_offset + i64::from(number),
-                sequence: if base_sequence < 0 { -1 } else { base_sequence + number },
+                offset: base_offset + i64::from(index),
+                sequence: if base_sequence < 0 { -1 } else { base_sequence + index },
                 timestamp,
                 key: key.map(Bytes::from),
                 value: value.map(Bytes::from),
@@ -39,7 +39,7 @@ fn records() -> impl Strategy<Value = Vec<Record>> {
                     ("null".into(), None),
                 ]
                 .into_iter()
-                .take(usize::try_from(number).unwrap() % 3)
+                .take(usize::try_from(index).unwrap() % 3)
                 .collect(),
             });
         records.collect()
@@ -83,7 +83,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_are_read_or_rejected(
+    fn reading_arbitrary_bytes_neither_panics_nor_allocates(
         header in prop::collection::vec(any::<u8>(), 40),
         count in -1_i32..4,
         records in prop::collection::vec(any::<u8>(), 0..60),

@@ -1,6 +1,8 @@
 //! Batches with wrong lengths and counts.
 
-use super::{altered, bytes, fix_length_and_checksum, kafka, marker_record, read, with_record};
+use super::{
+    bytes, fix_length_and_checksum, kafka, marker_record, read, with_bytes_at, with_record,
+};
 use kafka_coordination::producer::{RecordBatch, RecordBatchError as Error};
 
 #[test]
@@ -26,9 +28,9 @@ fn a_batch_truncated_anywhere_is_rejected() {
 #[test]
 fn any_flipped_bit_that_the_checksum_covers_is_detected() {
     for hex in kafka::ALL {
-        let good = bytes(hex);
-        for bit in 21 * 8..good.len() * 8 {
-            let mut bytes = good.clone();
+        let valid = bytes(hex);
+        for bit in 21 * 8..valid.len() * 8 {
+            let mut bytes = valid.clone();
             bytes[bit / 8] ^= 1 << (bit % 8);
             assert!(read(&bytes).is_err(), "{hex}: bit {bit}");
         }
@@ -37,7 +39,7 @@ fn any_flipped_bit_that_the_checksum_covers_is_detected() {
 
 #[test]
 fn corruption_with_a_valid_checksum_neither_panics_nor_allocates() {
-    const DAMAGE: [&[u8]; 9] = [
+    const CORRUPTIONS: [&[u8]; 9] = [
         &[0xff],
         &[0x7f],
         &[0x80],
@@ -51,9 +53,9 @@ fn corruption_with_a_valid_checksum_neither_panics_nor_allocates() {
     let (mut rejected, mut accepted) = (0, 0);
     for hex in kafka::ALL {
         let length = hex.len() / 2;
-        for damage in DAMAGE {
-            for at in 0..=length - damage.len() {
-                match read(&altered(hex, at, damage)) {
+        for corruption in CORRUPTIONS {
+            for position in 0..=length - corruption.len() {
+                match read(&with_bytes_at(hex, position, corruption)) {
                     Ok(batch) => {
                         assert!(0 <= batch.base_offset && batch.base_offset <= batch.last_offset);
                         assert!(batch.last_offset < i64::MAX);
@@ -64,7 +66,7 @@ fn corruption_with_a_valid_checksum_neither_panics_nor_allocates() {
             }
         }
     }
-    assert!(rejected > 1000 && accepted > 1000, "{rejected} refused, {accepted} taken");
+    assert!(rejected > 1000 && accepted > 1000, "{rejected} rejected, {accepted} accepted");
 }
 
 /// Each case is a byte position in the header, an invalid value for it, and the expected error.
@@ -85,8 +87,8 @@ fn invalid_header_fields_are_rejected() {
         (57, &0_i32.to_be_bytes(), count(0)),
         (57, &4_i32.to_be_bytes(), count(4)),
     ];
-    for (at, replacement, error) in cases {
-        assert_eq!(read(&altered(kafka::IDEMPOTENT, at, replacement)), Err(error));
+    for (position, replacement, error) in cases {
+        assert_eq!(read(&with_bytes_at(kafka::IDEMPOTENT, position, replacement)), Err(error));
     }
     let mut short = bytes(kafka::IDEMPOTENT);
     short[8..12].copy_from_slice(&48_u32.to_be_bytes());
@@ -94,10 +96,11 @@ fn invalid_header_fields_are_rejected() {
     short[8..12].copy_from_slice(&u32::MAX.to_be_bytes());
     assert_eq!(read(&short), Err(Error::BatchLength { length: -1 }));
     // The record count matches the last offset delta, but the batch is too short for it.
-    let many = altered(kafka::PLAIN, 23, &(i32::MAX - 1).to_be_bytes());
-    let many =
-        fix_length_and_checksum([&many[..57], &i32::MAX.to_be_bytes(), &many[61..]].concat());
-    assert!(matches!(read(&many), Err(Error::Count { count: i32::MAX, bytes: 12, .. })));
+    let huge_count = with_bytes_at(kafka::NON_IDEMPOTENT, 23, &(i32::MAX - 1).to_be_bytes());
+    let huge_count = fix_length_and_checksum(
+        [&huge_count[..57], &i32::MAX.to_be_bytes(), &huge_count[61..]].concat(),
+    );
+    assert!(matches!(read(&huge_count), Err(Error::Count { count: i32::MAX, bytes: 12, .. })));
 }
 
 #[test]
@@ -137,41 +140,47 @@ fn malformed_markers_are_rejected() {
     for (key, value, error) in cases {
         assert_eq!(read(&with_record(&marker_record(key, value))), Err(error));
     }
-    let without = |record: &[u8]| read(&with_record(record));
+    let read_record = |record: &[u8]| read(&with_record(record));
     let missing = |field| Err(Error::Missing { field });
-    assert_eq!(without(&[12, 0, 0, 0, 1, 0, 0]), missing("control record key"));
-    assert_eq!(without(&[20, 0, 0, 0, 8, 0, 0, 0, 1, 1, 0]), missing("end transaction marker"));
-    let compressed = altered(kafka::COMMIT, 21, &[0, 0x31]);
+    assert_eq!(read_record(&[12, 0, 0, 0, 1, 0, 0]), missing("control record key"));
+    assert_eq!(read_record(&[20, 0, 0, 0, 8, 0, 0, 0, 1, 1, 0]), missing("end transaction marker"));
+    let compressed = with_bytes_at(kafka::COMMIT, 21, &[0, 0x31]);
     assert_eq!(read(&compressed), Err(Error::Compressed));
-    let two = altered(kafka::COMMIT, 23, &1_i32.to_be_bytes());
-    let two = fix_length_and_checksum(
-        [&two[..57], &2_i32.to_be_bytes(), &two[61..], &two[61..]].concat(),
+    let two_records = with_bytes_at(kafka::COMMIT, 23, &1_i32.to_be_bytes());
+    let two_records = fix_length_and_checksum(
+        [&two_records[..57], &2_i32.to_be_bytes(), &two_records[61..], &two_records[61..]].concat(),
     );
-    assert_eq!(read(&two), Err(Error::Count { count: 2, last_offset_delta: 1, bytes: 34 }));
+    assert_eq!(read(&two_records), Err(Error::Count { count: 2, last_offset_delta: 1, bytes: 34 }));
 }
 
 #[test]
 fn records_with_wrong_lengths_are_rejected() {
-    let good = marker_record(&[0, 0, 0, 1], &[0, 0, 0, 0, 0, 15]);
-    let longer = [&good[..], &[0]].concat();
-    assert_eq!(read(&with_record(&longer)), Err(Error::Trailing { field: "records", count: 1 }));
-    let inside = [&[good[0] + 2], &good[1..], &[0]].concat();
-    assert_eq!(read(&with_record(&inside)), Err(Error::Trailing { field: "record", count: 1 }));
+    let valid = marker_record(&[0, 0, 0, 1], &[0, 0, 0, 0, 0, 15]);
+    let trailing_after_record = [&valid[..], &[0]].concat();
+    assert_eq!(
+        read(&with_record(&trailing_after_record)),
+        Err(Error::Trailing { field: "records", count: 1 })
+    );
+    let trailing_in_record = [&[valid[0] + 2], &valid[1..], &[0]].concat();
+    assert_eq!(
+        read(&with_record(&trailing_in_record)),
+        Err(Error::Trailing { field: "record", count: 1 })
+    );
     // Length, attributes, timestamp delta, offset delta, key and value of length -2, more headers
     // than bytes.
-    let least = |field, length, least| Err(Error::Length { field, length, least });
-    assert_eq!(read(&with_record(&[1; 7])), least("record length", -1, 0));
-    assert_eq!(read(&with_record(&[12, 0, 0, 0, 3, 0, 0])), least("key length", -2, -1));
+    let length_error = |field, length, least| Err(Error::Length { field, length, least });
+    assert_eq!(read(&with_record(&[1; 7])), length_error("record length", -1, 0));
+    assert_eq!(read(&with_record(&[12, 0, 0, 0, 3, 0, 0])), length_error("key length", -2, -1));
     let headers = [12, 0, 0, 0, 1, 1, 1];
-    assert_eq!(read(&with_record(&headers)), least("headers count", -1, 0));
+    assert_eq!(read(&with_record(&headers)), length_error("headers count", -1, 0));
     let headers = [12, 0, 0, 0, 1, 1, 4];
     let error = Error::Truncated { field: "header key length", needed: 1, remaining: 0 };
     assert_eq!(read(&with_record(&headers)), Err(error));
     for length in [5, 9] {
-        let mut long = vec![0x80; length];
-        long.extend([0x7f, 0, 0, 0, 0, 0, 0]);
+        let mut long_varint = vec![0x80; length];
+        long_varint.extend([0x7f, 0, 0, 0, 0, 0, 0]);
         let error = Error::VarintTooLong { field: "record length" };
-        assert_eq!(read(&with_record(&long)), Err(error));
+        assert_eq!(read(&with_record(&long_varint)), Err(error));
     }
 }
 

@@ -12,7 +12,7 @@ use kafka_coordination::producer::{
 };
 
 fn bytes(hex: &str) -> Vec<u8> {
-    let byte = |at: usize| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
+    let byte = |position: usize| u8::from_str_radix(&hex[position..position + 2], 16).unwrap();
     (0..hex.len()).step_by(2).map(byte).collect()
 }
 
@@ -22,21 +22,21 @@ fn read(bytes: &[u8]) -> Result<ProducerBatch, Error> {
     let memory = allocation_counter::measure(|| {
         result = Some(RecordBatch::read(bytes).and_then(|batch| {
             batch.check_checksum()?;
-            let batch_of_producer = batch.producer_batch()?;
+            let producer_batch = batch.producer_batch()?;
             if batch.header().compression == Compression::None {
                 batch.records()?.try_for_each(|record| record.map(drop))?;
             }
-            Ok(batch_of_producer)
+            Ok(producer_batch)
         }));
     });
     assert_eq!(memory.count_total, 0);
     result.unwrap()
 }
 
-/// Returns the batch with `replacement` written at position `at`, and a corrected checksum.
-fn altered(hex: &str, at: usize, replacement: &[u8]) -> Vec<u8> {
+/// Returns the batch with `replacement` written at position `position`, and a corrected checksum.
+fn with_bytes_at(hex: &str, position: usize, replacement: &[u8]) -> Vec<u8> {
     let mut bytes = bytes(hex);
-    bytes[at..at + replacement.len()].copy_from_slice(replacement);
+    bytes[position..position + replacement.len()].copy_from_slice(replacement);
     fix_length_and_checksum(bytes)
 }
 
@@ -56,7 +56,9 @@ fn with_record(record: &[u8]) -> Vec<u8> {
 
 /// The record of a marker with that key and value.
 fn marker_record(key: &[u8], value: &[u8]) -> Vec<u8> {
-    let short = |len: usize| u8::try_from(2 * len).unwrap();
-    let body = [&[0, 0, 0, short(key.len())], key, &[short(value.len())], value, &[0]].concat();
-    [&[short(body.len())], body.as_slice()].concat()
+    let varint_length = |len: usize| u8::try_from(2 * len).unwrap();
+    let body =
+        [&[0, 0, 0, varint_length(key.len())], key, &[varint_length(value.len())], value, &[0]]
+            .concat();
+    [&[varint_length(body.len())], body.as_slice()].concat()
 }

@@ -1,6 +1,8 @@
 //! Reading and writing valid batches.
 
-use super::{altered, bytes, fix_length_and_checksum, kafka, marker_record, read, with_record};
+use super::{
+    bytes, fix_length_and_checksum, kafka, marker_record, read, with_bytes_at, with_record,
+};
 use kafka_coordination::producer::{
     BatchHeader, Compression, RecordBatch, RecordBatchError as Error, TimestampType, encode_marker,
     encode_records,
@@ -105,12 +107,15 @@ fn data_is_read_whether_compressed_or_not() {
     let batch = RecordBatch::read(&transactional).unwrap();
     assert_eq!(batch.header().compression, Compression::Gzip);
     assert_eq!(batch.records().err(), Some(Error::Compressed));
-    let placed = batch.producer_batch_at(500).unwrap();
-    assert_eq!((placed.base_offset, placed.last_offset), (500, 501));
-    assert_eq!((placed.producer_id, placed.is_transactional()), (78, true));
+    let with_offsets = batch.producer_batch_at(500).unwrap();
+    assert_eq!((with_offsets.base_offset, with_offsets.last_offset), (500, 501));
+    assert_eq!((with_offsets.producer_id, with_offsets.is_transactional()), (78, true));
 
-    let plain = read(&bytes(kafka::PLAIN)).unwrap();
-    assert_eq!((plain.producer_id, plain.producer_epoch, plain.last_sequence()), (-1, -1, -1));
+    let non_idempotent = read(&bytes(kafka::NON_IDEMPOTENT)).unwrap();
+    assert_eq!(
+        (non_idempotent.producer_id, non_idempotent.producer_epoch, non_idempotent.last_sequence()),
+        (-1, -1, -1)
+    );
 }
 
 #[test]
@@ -164,9 +169,9 @@ fn client_batches_must_start_at_offset_0_and_have_no_gaps() {
     assert_eq!(check(&bytes(kafka::TRANSACTIONAL)), Ok(()));
     let error = Error::ClientBaseOffset { base_offset: 100 };
     assert_eq!(check(&bytes(kafka::IDEMPOTENT)), Err(error));
-    let gap = altered(kafka::TRANSACTIONAL, 23, &2_i32.to_be_bytes());
+    let gap = with_bytes_at(kafka::TRANSACTIONAL, 23, &2_i32.to_be_bytes());
     assert_eq!(check(&gap), Err(Error::ClientCount { count: 2, last_offset_delta: 2 }));
-    let empty = altered(kafka::EMPTIED_DATA, 0, &0_i64.to_be_bytes());
+    let empty = with_bytes_at(kafka::EMPTIED_DATA, 0, &0_i64.to_be_bytes());
     assert_eq!(check(&empty), Err(Error::ClientCount { count: 0, last_offset_delta: 9 }));
 }
 
@@ -179,8 +184,9 @@ fn later_versions_of_a_marker_are_read_as_the_known_one() {
 
 #[test]
 fn error_codes_match_kafka() {
-    let code =
-        |hex, at, replacement: &[u8]| read(&altered(hex, at, replacement)).unwrap_err().code();
+    let code = |hex, position, replacement: &[u8]| {
+        read(&with_bytes_at(hex, position, replacement)).unwrap_err().code()
+    };
     assert_eq!(code(kafka::IDEMPOTENT, 16, &[1]), ErrorCode::InvalidRecord);
     assert_eq!(code(kafka::COMMIT, 69, &[5]), ErrorCode::UnknownServerError);
     let mut corrupt = bytes(kafka::COMMIT);
@@ -188,10 +194,10 @@ fn error_codes_match_kafka() {
     assert_eq!(read(&corrupt).unwrap_err().code(), ErrorCode::CorruptMessage);
     assert_eq!(read(&corrupt[..50]).unwrap_err().code(), ErrorCode::CorruptMessage);
     assert_eq!(read(&corrupt[..77]).unwrap_err().code(), ErrorCode::CorruptMessage);
-    let two = [bytes(kafka::COMMIT), bytes(kafka::COMMIT)].concat();
-    assert_eq!(read(&two).unwrap_err().code(), ErrorCode::InvalidRecord);
-    let cut = fix_length_and_checksum(bytes(kafka::COMMIT)[..77].to_vec());
-    assert_eq!(read(&cut).unwrap_err().code(), ErrorCode::InvalidRecord);
+    let two_batches = [bytes(kafka::COMMIT), bytes(kafka::COMMIT)].concat();
+    assert_eq!(read(&two_batches).unwrap_err().code(), ErrorCode::InvalidRecord);
+    let truncated = fix_length_and_checksum(bytes(kafka::COMMIT)[..77].to_vec());
+    assert_eq!(read(&truncated).unwrap_err().code(), ErrorCode::InvalidRecord);
     // Magic 1, an old message format whose entries may be shorter than a batch header.
     let mut old = bytes(kafka::COMMIT)[..40].to_vec();
     old[16] = 1;

@@ -11,7 +11,7 @@ pub(crate) struct Group {
     pub(crate) epoch: i32,
     /// The epoch of the group's current topology.
     pub(crate) current: Option<TopologyEpoch>,
-    /// The stored and the failed description topology epoch.
+    /// The stored and the failed description topology epoch, as in `StreamsGroupMetadataValue`.
     pub(crate) description_epochs: Belief,
     pub(crate) has_offsets: bool,
 }

@@ -1,21 +1,22 @@
-//! The log of a coordinator shard, and the latest and the committed state of its groups.
+//! The log of a coordinator shard, and the latest and the committed state of its groups. A deferred
+//! event is an operation that waits for a commit, like Kafka's `DeferredEvent`.
 
 use super::group::{Group, Shard, ShardStates};
-use super::{Deferred, RequestNumber, WrittenEpochs};
+use super::{Deferred, RequestId, WrittenEpochs};
 use kafka_coordination::{ErrorCode, Monotonic};
 use std::collections::{BTreeMap, VecDeque};
 
 /// The commit timeout of a write.
-const TIMEOUT_MS: i64 = 5_000;
+const COMMIT_TIMEOUT_MS: i64 = 5_000;
 
 type Changes = Vec<(String, Option<Group>)>;
 
 #[derive(Clone, Debug)]
-struct Waiting {
+struct DeferredEntry {
     deferred: Deferred,
     /// The number of batches that must be committed before the deferred event completes.
-    batches: usize,
-    since: Monotonic,
+    required_batches: usize,
+    deferred_at: Monotonic,
 }
 
 #[derive(Clone, Debug)]
@@ -23,17 +24,17 @@ pub(crate) struct Log {
     pub(crate) latest: Shard,
     pub(crate) committed: Shard,
     /// Batches that are not committed.
-    pending: VecDeque<Changes>,
+    uncommitted: VecDeque<Changes>,
     committed_batches: usize,
-    waiting: Vec<Waiting>,
+    deferred_events: Vec<DeferredEntry>,
     /// Whether appends are committed immediately.
     pub(crate) commits_at_once: bool,
     /// The errors of the next appends.
     pub(crate) errors: VecDeque<ErrorCode>,
     /// Whether non-atomic writes are split into two batches, so that they can fail partway.
-    pub(crate) splits: bool,
+    pub(crate) splits_writes: bool,
     /// The group ids of each `DeleteGroups` request.
-    pub(crate) requested: BTreeMap<RequestNumber, Vec<String>>,
+    pub(crate) delete_groups_requests: BTreeMap<RequestId, Vec<String>>,
 }
 
 impl Log {
@@ -41,13 +42,13 @@ impl Log {
         Self {
             latest: shard.clone(),
             committed: shard,
-            pending: VecDeque::new(),
+            uncommitted: VecDeque::new(),
             committed_batches: 0,
-            waiting: Vec::new(),
+            deferred_events: Vec::new(),
             commits_at_once: true,
             errors: VecDeque::new(),
-            splits: false,
-            requested: BTreeMap::new(),
+            splits_writes: false,
+            delete_groups_requests: BTreeMap::new(),
         }
     }
 
@@ -82,35 +83,35 @@ impl Log {
         now: Monotonic,
     ) -> Vec<Deferred> {
         self.latest.apply(changes.clone());
-        self.pending.push_back(changes);
-        let batches = self.committed_batches + self.pending.len();
-        self.waiting.push(Waiting { deferred, batches, since: now });
+        self.uncommitted.push_back(changes);
+        let required_batches = self.committed_batches + self.uncommitted.len();
+        self.deferred_events.push(DeferredEntry { deferred, required_batches, deferred_at: now });
         if self.commits_at_once { self.commit() } else { Vec::new() }
     }
 
     /// Appends a batch without a deferred event.
-    pub(crate) fn append_part(&mut self, changes: Changes) {
+    pub(crate) fn append_without_event(&mut self, changes: Changes) {
         self.latest.apply(changes.clone());
-        self.pending.push_back(changes);
+        self.uncommitted.push_back(changes);
         if self.commits_at_once {
             self.commit_one();
         }
     }
 
-    /// Defers an event until all appended batches are committed. Returns the event if they already
-    /// are.
+    /// Defers an event until all appended batches are committed. Returns the event if no batch is
+    /// uncommitted.
     pub(crate) fn await_commit(&mut self, deferred: Deferred, now: Monotonic) -> Option<Deferred> {
-        if self.pending.is_empty() {
+        if self.uncommitted.is_empty() {
             return Some(deferred);
         }
-        let batches = self.committed_batches + self.pending.len();
-        self.waiting.push(Waiting { deferred, batches, since: now });
+        let required_batches = self.committed_batches + self.uncommitted.len();
+        self.deferred_events.push(DeferredEntry { deferred, required_batches, deferred_at: now });
         None
     }
 
     /// Commits all batches. Returns the deferred events that complete.
     pub(crate) fn commit(&mut self) -> Vec<Deferred> {
-        while !self.pending.is_empty() {
+        while !self.uncommitted.is_empty() {
             self.commit_one();
         }
         self.take_ready()
@@ -118,7 +119,7 @@ impl Log {
 
     /// Commits the oldest batch.
     pub(crate) fn commit_one(&mut self) {
-        if let Some(changes) = self.pending.pop_front() {
+        if let Some(changes) = self.uncommitted.pop_front() {
             self.committed.apply(changes);
             self.committed_batches += 1;
         }
@@ -127,29 +128,33 @@ impl Log {
     /// Takes the deferred events whose batches are committed.
     pub(crate) fn take_ready(&mut self) -> Vec<Deferred> {
         let committed = self.committed_batches;
-        self.waiting.extract_if(.., |it| it.batches <= committed).map(|it| it.deferred).collect()
+        self.deferred_events
+            .extract_if(.., |it| it.required_batches <= committed)
+            .map(|it| it.deferred)
+            .collect()
     }
 
     /// Takes the deferred events that have timed out.
     pub(crate) fn take_timed_out(&mut self, now: Monotonic) -> Vec<Deferred> {
-        let is_overdue = |it: &mut Waiting| now.millis_since(it.since) > TIMEOUT_MS;
-        self.waiting.extract_if(.., is_overdue).map(|it| it.deferred).collect()
+        let is_overdue =
+            |it: &mut DeferredEntry| now.millis_since(it.deferred_at) > COMMIT_TIMEOUT_MS;
+        self.deferred_events.extract_if(.., is_overdue).map(|it| it.deferred).collect()
     }
 
     /// Takes all deferred events.
-    pub(crate) fn take_waiting(&mut self) -> Vec<Deferred> {
-        std::mem::take(&mut self.waiting).into_iter().map(|it| it.deferred).collect()
+    pub(crate) fn take_deferred(&mut self) -> Vec<Deferred> {
+        std::mem::take(&mut self.deferred_events).into_iter().map(|it| it.deferred).collect()
     }
 
     /// Discards the uncommitted batches.
     pub(crate) fn discard_uncommitted(&mut self) {
-        self.pending.clear();
+        self.uncommitted.clear();
         self.latest = self.committed.clone();
     }
 
     /// Commits the whole log, because a shard finishes loading only after its log is committed.
     pub(crate) fn reload(&mut self) {
-        while !self.pending.is_empty() {
+        while !self.uncommitted.is_empty() {
             self.commit_one();
         }
         self.latest = self.committed.clone();

@@ -22,19 +22,22 @@ use std::collections::{BTreeMap, VecDeque};
 use std::num::NonZeroU32;
 
 /// The id of a request, chosen by its sender.
-pub(crate) type RequestNumber = u32;
+pub(crate) type RequestId = u32;
 
 /// The response to a request, by its kind.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Response {
-    /// `message` is the error message of a failed plugin call.
+    /// The response to `StreamsGroupTopologyDescriptionUpdate`. `message` is the error message of a
+    /// failed plugin call.
     Push {
         error: ErrorCode,
         message: Option<String>,
     },
     Heartbeat {
         error: ErrorCode,
+        /// The topology epochs that decided `is_requested`.
         gate: Option<Gate>,
+        /// Whether the response requests the topology description from the member.
         is_requested: bool,
     },
     DeleteGroups {
@@ -54,7 +57,7 @@ pub(crate) type WrittenEpochs = Option<(i32, i32, i32)>;
 /// An append to the log, or a plugin call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Event {
-    /// A batch was handed to the log, with these records of streams groups.
+    /// A batch was appended to the log, or failed to be, with these streams group records.
     Append {
         error: ErrorCode,
         records: BTreeMap<String, WrittenEpochs>,
@@ -77,38 +80,41 @@ pub(crate) enum Event {
 pub(crate) enum Deferred {
     Operation(OperationId),
     Heartbeat {
-        request: RequestNumber,
+        request: RequestId,
         group_id: String,
         heartbeat_input: HeartbeatInput,
     },
     /// A `DeleteGroups` request that waits for earlier writes before the plugin is called. In a
     /// real coordinator, other components delete their groups at this point.
     DeleteGroups {
-        request: RequestNumber,
+        request: RequestId,
         group_ids: Vec<String>,
     },
     Tombstones {
-        request: RequestNumber,
+        request: RequestId,
         results: BTreeMap<String, ErrorCode>,
     },
-    Sweep {
-        request: RequestNumber,
+    GroupExpiration {
+        request: RequestId,
     },
-    /// A join that must wait for the plugin to delete the group's description.
+    /// A classic `JoinGroup` that must wait for the plugin to delete the group's description.
     ClassicJoin {
-        request: RequestNumber,
+        request: RequestId,
         group_id: String,
     },
-    Join,
+    ClassicGroupCreation,
 }
 
 /// The epochs that decide whether a heartbeat response requests a topology description: the group's
 /// topology epoch after the heartbeat, and its stored and failed epochs before the write.
 ///
-/// The conformance pins contain its `Debug` output, so a rename changes them.
+/// The expected outputs in `tests/conformance/pins` hash its `Debug` output, so a rename changes
+/// them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Gate {
+    /// The epoch of the group's current topology.
     pub(crate) current: Option<TopologyEpoch>,
+    /// The stored and the failed description topology epoch.
     pub(crate) belief: Belief,
 }
 
@@ -143,12 +149,12 @@ pub(crate) struct Broker {
     pub(crate) plugin: ScriptedPlugin,
     pub(crate) now: Monotonic,
     /// The request that an operation belongs to.
-    requests: BTreeMap<OperationId, RequestNumber>,
-    ready: VecDeque<(Deferred, Result<(), ErrorCode>)>,
+    requests: BTreeMap<OperationId, RequestId>,
+    ready_events: VecDeque<(Deferred, Result<(), ErrorCode>)>,
     /// Whether a request arrived for a group while another operation on it was in progress.
     pub(crate) has_overlapped: bool,
     pub(crate) events: Vec<Event>,
-    pub(crate) responses: BTreeMap<RequestNumber, Response>,
+    pub(crate) responses: BTreeMap<RequestId, Response>,
 }
 
 impl Broker {
@@ -164,7 +170,7 @@ impl Broker {
             log: Log::new(Shard(groups)),
             now: Monotonic::from_millis(0),
             requests: BTreeMap::new(),
-            ready: VecDeque::new(),
+            ready_events: VecDeque::new(),
             has_overlapped: false,
             events: Vec::new(),
             responses: BTreeMap::new(),
@@ -180,7 +186,7 @@ impl Broker {
     /// Loads the shard from the whole log.
     pub(crate) fn load(&mut self) {
         self.log.reload();
-        self.manager.loaded(self.leader_epoch, self.now).expect("it was away");
+        self.manager.loaded(self.leader_epoch, self.now).expect("the shard was unloaded");
         self.leader_epoch += 1;
         self.is_loaded = true;
         for (group_id, group) in &self.log.latest.0 {
@@ -192,28 +198,28 @@ impl Broker {
     pub(crate) fn unload(&mut self) {
         self.is_loaded = false;
         self.manager.unloaded();
-        for deferred in self.log.take_waiting() {
-            self.ready.push_back((deferred, Err(ErrorCode::NotCoordinator)));
+        for deferred in self.log.take_deferred() {
+            self.ready_events.push_back((deferred, Err(ErrorCode::NotCoordinator)));
         }
         self.run();
     }
 
     /// Simulates a crash, after which a new process loads the surviving log.
     pub(crate) fn restart(&mut self, keeps_uncommitted: bool) {
-        self.log.take_waiting();
+        self.log.take_deferred();
         if !keeps_uncommitted {
             self.log.discard_uncommitted();
         }
         self.manager = TopologyManager::new(self.config.clone());
-        self.plugin.orphan_pending_calls();
+        self.plugin.abandon_pending_calls();
         self.requests.clear();
-        self.ready.clear();
+        self.ready_events.clear();
         self.load();
     }
 
     /// Commits all appended batches.
     pub(crate) fn commit(&mut self) {
-        self.ready.extend(self.log.commit().into_iter().map(|deferred| (deferred, Ok(()))));
+        self.ready_events.extend(self.log.commit().into_iter().map(|deferred| (deferred, Ok(()))));
         self.run();
     }
 
@@ -221,7 +227,7 @@ impl Broker {
     pub(crate) fn advance(&mut self, ms: i64) {
         self.now = self.now.saturating_add(ms);
         for deferred in self.log.take_timed_out(self.now) {
-            self.ready.push_back((deferred, Err(ErrorCode::RequestTimedOut)));
+            self.ready_events.push_back((deferred, Err(ErrorCode::RequestTimedOut)));
         }
         self.run();
     }
@@ -241,7 +247,7 @@ impl Broker {
     /// Completes a pending plugin call. Does nothing if no call with this id is pending.
     pub(crate) fn complete_call(&mut self, call: CallId, behaviour: Behaviour) {
         if let Some(call) = self.plugin.complete(call, behaviour) {
-            self.report(call, behaviour);
+            self.report_call_result(call, behaviour);
         }
         self.run();
     }
@@ -249,11 +255,11 @@ impl Broker {
     /// Appends these group changes. Without changes, waits until the earlier appends are committed.
     fn write(&mut self, changes: Vec<(String, Option<Group>)>, deferred: Deferred) {
         if !self.is_loaded {
-            return self.ready.push_back((deferred, Err(self.unloaded_error)));
+            return self.ready_events.push_back((deferred, Err(self.unloaded_error)));
         }
         if changes.is_empty() {
             return self
-                .ready
+                .ready_events
                 .extend(self.log.await_commit(deferred, self.now).map(|it| (it, Ok(()))));
         }
         let error = self.log.next_error();
@@ -262,7 +268,7 @@ impl Broker {
             self.events.push(Event::Append { error, records });
         }
         if !error.is_none() {
-            return self.ready.push_back((deferred, Err(error)));
+            return self.ready_events.push_back((deferred, Err(error)));
         }
         let streams = |group: &Option<Group>| group.as_ref().and_then(Group::streams);
         let observed: Vec<_> = changes.iter().map(|(id, it)| (id.clone(), streams(it))).collect();
@@ -270,16 +276,16 @@ impl Broker {
         for (group_id, streams) in &observed {
             self.manager.observe(group_id, streams.as_ref());
         }
-        self.ready.extend(done.into_iter().map(|deferred| (deferred, Ok(()))));
+        self.ready_events.extend(done.into_iter().map(|deferred| (deferred, Ok(()))));
     }
 
     /// Writes the first record of a non-atomic write in a separate batch.
-    fn write_first_record(&mut self, write: &BeliefWrite) {
+    fn write_first_record_separately(&mut self, write: &BeliefWrite) {
         let group = self.log.latest.0.get(&*write.group_id);
         let mut group = group.cloned().expect("the group exists");
         group.description_epochs = write.belief;
         self.manager.observe(&write.group_id, group.streams().as_ref());
-        self.log.append_part(vec![(write.group_id.to_string(), Some(group))]);
+        self.log.append_without_event(vec![(write.group_id.to_string(), Some(group))]);
     }
 
     /// Executes effects and completes deferred events until none is ready.
@@ -288,7 +294,7 @@ impl Broker {
             while let Some(effect) = self.manager.poll_effect() {
                 self.execute(effect);
             }
-            let Some((deferred, result)) = self.ready.pop_front() else { return };
+            let Some((deferred, result)) = self.ready_events.pop_front() else { return };
             self.complete_deferred(deferred, result);
         }
     }
@@ -329,23 +335,23 @@ impl Broker {
             }
             (Deferred::Tombstones { request, mut results }, Err(error)) => {
                 // Groups whose deletion failed before the write keep their own error.
-                let kept = ErrorCode::GroupDeletionFailed;
-                let failed = results.values_mut().filter(|it| **it != kept);
+                let deletion_failed = ErrorCode::GroupDeletionFailed;
+                let failed = results.values_mut().filter(|it| **it != deletion_failed);
                 failed.for_each(|it| *it = answered(error));
                 self.respond(request, Response::DeleteGroups { results });
             }
-            (Deferred::Sweep { request }, result) => {
+            (Deferred::GroupExpiration { request }, result) => {
                 // A timer started the write, so the log's error reaches no client.
                 let error = result.err().unwrap_or(ErrorCode::None);
                 self.respond(request, Response::Other { error });
             }
             (Deferred::ClassicJoin { request, group_id }, Ok(())) => {
-                self.convert(request, &group_id);
+                self.start_conversion_to_classic(request, &group_id);
             }
             (Deferred::ClassicJoin { request, .. }, Err(error)) => {
                 self.respond(request, Response::Other { error: answered(error) });
             }
-            (Deferred::Join, _) => {}
+            (Deferred::ClassicGroupCreation, _) => {}
         }
     }
 
@@ -369,8 +375,8 @@ impl Broker {
     fn execute(&mut self, effect: TopologyEffect) {
         match effect {
             TopologyEffect::Write { operation, mut beliefs, atomicity } => {
-                if self.log.splits && atomicity == Atomicity::Split && beliefs.len() > 1 {
-                    self.write_first_record(&beliefs.remove(0));
+                if self.log.splits_writes && atomicity == Atomicity::Split && beliefs.len() > 1 {
+                    self.write_first_record_separately(&beliefs.remove(0));
                 }
                 let changes = beliefs.into_iter().map(|it| {
                     let group = self.log.latest.0.get(&*it.group_id);
@@ -386,20 +392,20 @@ impl Broker {
             }
             TopologyEffect::Set { call, .. } => {
                 let (group_id, epoch) = (call.group_id().to_string(), call.epoch().get());
-                self.check_barrier(&group_id);
-                let (call, behaviour, ended) = self.plugin.set(call);
+                self.check_uncertain_epoch_committed(&group_id);
+                let (call, behaviour, completed) = self.plugin.set(call);
                 self.events.push(Event::Set { call, group_id, epoch, behaviour });
-                if let Some(call) = ended {
-                    self.report(call, behaviour);
+                if let Some(call) = completed {
+                    self.report_call_result(call, behaviour);
                 }
             }
             TopologyEffect::Delete(call) => {
                 let group_id = call.group_id().to_string();
-                self.check_barrier(&group_id);
-                let (call, behaviour, ended) = self.plugin.delete(call);
+                self.check_uncertain_epoch_committed(&group_id);
+                let (call, behaviour, completed) = self.plugin.delete(call);
                 self.events.push(Event::Delete { call, group_id, behaviour });
-                if let Some(call) = ended {
-                    self.report(call, behaviour);
+                if let Some(call) = completed {
+                    self.report_call_result(call, behaviour);
                 }
             }
             TopologyEffect::AnswerPush { operation, result } => {
@@ -413,11 +419,12 @@ impl Broker {
             }
             TopologyEffect::DeleteGroups { operation, failed, remaining } => {
                 let request = self.requests.remove(&operation).unwrap_or_default();
-                self.tombstone(request, &failed, &remaining);
+                self.write_tombstones(request, &failed, &remaining);
             }
             TopologyEffect::RefuseDeleteGroups { operation, code } => {
                 let request = self.requests.get(&operation).copied().unwrap_or_default();
-                let requested = self.log.requested.remove(&request).unwrap_or_default();
+                let requested =
+                    self.log.delete_groups_requests.remove(&request).unwrap_or_default();
                 let results = requested.into_iter().map(|id| (id, code)).collect();
                 self.complete_operation(operation, Response::DeleteGroups { results });
             }
@@ -435,16 +442,16 @@ impl Broker {
         }
     }
 
-    /// Checks the invariant TB-5: when the plugin is called, the stored epoch `Uncertain` is
-    /// committed and has not been overwritten.
-    fn check_barrier(&self, group_id: &str) {
+    /// Checks the invariant TB-5: when the plugin is called, the stored topology epoch `Uncertain`
+    /// is committed and has not been overwritten.
+    fn check_uncertain_epoch_committed(&self, group_id: &str) {
         for shard in [&self.log.latest, &self.log.committed] {
             let stored = shard.streams(group_id).map(|group| group.belief.stored);
             assert_eq!(stored, Some(StoredEpoch::Uncertain), "TB-5: a call about {group_id}");
         }
     }
 
-    fn report(&mut self, call: plugin::Call, behaviour: Behaviour) {
+    fn report_call_result(&mut self, call: plugin::Call, behaviour: Behaviour) {
         let groups = self.log.groups();
         let result = behaviour.result();
         match call {
@@ -463,7 +470,7 @@ impl Broker {
         }
     }
 
-    fn respond(&mut self, request: RequestNumber, response: Response) {
+    fn respond(&mut self, request: RequestId, response: Response) {
         self.responses.insert(request, response);
     }
 }

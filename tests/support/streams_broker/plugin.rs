@@ -38,13 +38,13 @@ pub(crate) enum Call {
 #[derive(Clone, Debug)]
 pub(crate) struct ScriptedPlugin {
     /// The topology epoch of each group's stored description.
-    held: BTreeMap<String, i32>,
+    description_epochs: BTreeMap<String, i32>,
     /// The highest fencing token that has been applied for each group.
-    fences: BTreeMap<String, Token>,
+    fencing_tokens: BTreeMap<String, Token>,
     pending: BTreeMap<CallId, Call>,
-    /// Calls of processes that died, which may still take effect.
-    zombies: Vec<Call>,
-    next: CallId,
+    /// Calls of crashed brokers, which may still take effect.
+    abandoned_calls: Vec<Call>,
+    next_call_id: CallId,
     pub(crate) on_set: Behaviour,
     pub(crate) on_delete: Behaviour,
 }
@@ -52,16 +52,17 @@ pub(crate) struct ScriptedPlugin {
 impl ScriptedPlugin {
     /// Creates a plugin whose descriptions match the stored topology epochs of these groups.
     pub(crate) fn for_groups(groups: &BTreeMap<String, Group>) -> Self {
-        let held = groups.iter().filter_map(|(id, group)| match group.description_epochs.stored {
-            StoredEpoch::Held(epoch) => Some((id.clone(), epoch.get())),
-            _ => None,
-        });
+        let description_epochs =
+            groups.iter().filter_map(|(id, group)| match group.description_epochs.stored {
+                StoredEpoch::Held(epoch) => Some((id.clone(), epoch.get())),
+                _ => None,
+            });
         Self {
-            held: held.collect(),
-            fences: BTreeMap::new(),
+            description_epochs: description_epochs.collect(),
+            fencing_tokens: BTreeMap::new(),
             pending: BTreeMap::new(),
-            zombies: Vec::new(),
-            next: 0,
+            abandoned_calls: Vec::new(),
+            next_call_id: 0,
             on_set: Behaviour::Pending,
             on_delete: Behaviour::Pending,
         }
@@ -69,12 +70,12 @@ impl ScriptedPlugin {
 
     /// Returns the topology epoch of the description that is stored for a group.
     pub(crate) fn description_epoch(&self, group_id: &str) -> Option<i32> {
-        self.held.get(group_id).copied()
+        self.description_epochs.get(group_id).copied()
     }
 
     /// Returns the groups that have a stored description.
     pub(crate) fn groups(&self) -> impl Iterator<Item = &str> {
-        self.held.keys().map(String::as_str)
+        self.description_epochs.keys().map(String::as_str)
     }
 
     /// Returns the ids of the pending calls.
@@ -91,20 +92,20 @@ impl ScriptedPlugin {
     }
 
     fn call(&mut self, call: Call, behaviour: Behaviour) -> (CallId, Behaviour, Option<Call>) {
-        let number = self.next;
-        self.next += 1;
-        self.pending.insert(number, call);
-        let ended = match behaviour {
+        let call_id = self.next_call_id;
+        self.next_call_id += 1;
+        self.pending.insert(call_id, call);
+        let completed = match behaviour {
             Behaviour::Pending => None,
-            ended => self.complete(number, ended),
+            _ => self.complete(call_id, behaviour),
         };
-        (number, behaviour, ended)
+        (call_id, behaviour, completed)
     }
 
     /// Completes a call. It takes effect if it succeeds and no call with a higher fencing token has
     /// taken effect.
-    pub(super) fn complete(&mut self, number: CallId, behaviour: Behaviour) -> Option<Call> {
-        let call = self.pending.remove(&number)?;
+    pub(super) fn complete(&mut self, call_id: CallId, behaviour: Behaviour) -> Option<Call> {
+        let call = self.pending.remove(&call_id)?;
         if behaviour == Behaviour::Success {
             self.apply_call(&call);
         }
@@ -112,29 +113,29 @@ impl ScriptedPlugin {
     }
 
     fn apply_call(&mut self, call: &Call) {
-        let (group_id, token, held) = match call {
+        let (group_id, token, new_epoch) = match call {
             Call::Set(call) => (call.group_id(), call.token(), Some(call.epoch().get())),
             Call::Delete(call) => (call.group_id(), call.token(), None),
         };
-        let fence = self.fences.entry(group_id.to_string()).or_insert(token);
-        if *fence <= token {
-            *fence = token;
-            match held {
-                Some(epoch) => drop(self.held.insert(group_id.to_string(), epoch)),
-                None => drop(self.held.remove(&**group_id)),
+        let highest_token = self.fencing_tokens.entry(group_id.to_string()).or_insert(token);
+        if *highest_token <= token {
+            *highest_token = token;
+            match new_epoch {
+                Some(epoch) => drop(self.description_epochs.insert(group_id.to_string(), epoch)),
+                None => drop(self.description_epochs.remove(&**group_id)),
             }
         }
     }
 
-    /// Turns all pending calls into zombies, as after a crash.
-    pub(super) fn orphan_pending_calls(&mut self) {
-        self.zombies.extend(std::mem::take(&mut self.pending).into_values());
+    /// Abandons all pending calls, as after a crash. They may still take effect.
+    pub(super) fn abandon_pending_calls(&mut self) {
+        self.abandoned_calls.extend(std::mem::take(&mut self.pending).into_values());
     }
 
-    /// Applies a zombie call late, unless it is fenced.
-    pub(crate) fn apply_zombie_call(&mut self, at: usize) {
-        if at < self.zombies.len() {
-            let call = self.zombies.remove(at);
+    /// Lets an abandoned call take effect late, unless its fencing token is stale.
+    pub(crate) fn apply_abandoned_call(&mut self, index: usize) {
+        if index < self.abandoned_calls.len() {
+            let call = self.abandoned_calls.remove(index);
             self.apply_call(&call);
         }
     }
@@ -142,14 +143,14 @@ impl ScriptedPlugin {
     /// Returns a group's calls that may still take effect: the epoch that each sets, or `None` for
     /// a delete.
     pub(crate) fn outstanding(&self, group_id: &str) -> Vec<Option<i32>> {
-        let fence = self.fences.get(group_id);
-        let calls = self.pending.values().chain(&self.zombies).filter_map(|call| {
-            let (group, token, sets) = match call {
+        let highest_token = self.fencing_tokens.get(group_id);
+        let calls = self.pending.values().chain(&self.abandoned_calls).filter_map(|call| {
+            let (group, token, new_epoch) = match call {
                 Call::Set(call) => (call.group_id(), call.token(), Some(call.epoch().get())),
                 Call::Delete(call) => (call.group_id(), call.token(), None),
             };
-            let is_unfenced = fence.is_none_or(|fence| *fence <= token);
-            (&**group == group_id && is_unfenced).then_some(sets)
+            let is_unfenced = highest_token.is_none_or(|highest_token| *highest_token <= token);
+            (&**group == group_id && is_unfenced).then_some(new_epoch)
         });
         calls.collect()
     }

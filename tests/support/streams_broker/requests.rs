@@ -1,7 +1,7 @@
-//! The requests and timers of the broker.
+//! The requests and timers of the test broker for streams topology descriptions.
 
 use super::group::Group;
-use super::{Broker, Deferred, Gate, HeartbeatInput, RequestNumber, Response, ZeroRandom};
+use super::{Broker, Deferred, Gate, HeartbeatInput, RequestId, Response, ZeroRandom};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::topology::{
     Belief, ClassicJoin, Cleanup, Description, PushRequest, TopologyEpoch,
@@ -10,9 +10,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 impl Broker {
+    /// Handles `StreamsGroupTopologyDescriptionUpdate`.
     pub(crate) fn push(
         &mut self,
-        request: RequestNumber,
+        request: RequestId,
         group_id: &str,
         member_id: &str,
         topology_epoch: i32,
@@ -33,17 +34,17 @@ impl Broker {
     /// a leave.
     pub(crate) fn heartbeat(
         &mut self,
-        request: RequestNumber,
+        request: RequestId,
         group_id: &str,
         member_id: &str,
         member_epoch: i32,
         version: i16,
         topology: Option<TopologyEpoch>,
     ) {
-        let known = self.log.latest.0.get(group_id).filter(|it| it.is_streams());
-        let is_member = known.is_some_and(|it| it.members.contains(member_id));
-        let stored_epochs = known.map_or(Belief::NEW, |it| it.description_epochs);
-        let (error, after) = match (known, member_epoch) {
+        let existing = self.log.latest.0.get(group_id).filter(|it| it.is_streams());
+        let is_member = existing.is_some_and(|it| it.members.contains(member_id));
+        let stored_epochs = existing.map_or(Belief::NEW, |it| it.description_epochs);
+        let (error, updated) = match (existing, member_epoch) {
             _ if !self.is_loaded() => (self.unloaded_error, None),
             (None, 0) => {
                 // The group epoch starts at 1, and the first member bumps it to 2.
@@ -68,8 +69,10 @@ impl Broker {
             }
             (Some(_), _) => (ErrorCode::None, None),
         };
-        let gate =
-            after.as_ref().or(known).map(|it| Gate { current: it.current, belief: stored_epochs });
+        let gate = updated
+            .as_ref()
+            .or(existing)
+            .map(|it| Gate { current: it.current, belief: stored_epochs });
         let heartbeat_input = HeartbeatInput { version, member_epoch, error, gate };
         if !error.is_none() {
             // The heartbeat is rejected before anything is written, so the response is immediate.
@@ -78,11 +81,14 @@ impl Broker {
         }
         let deferred =
             Deferred::Heartbeat { request, group_id: group_id.to_owned(), heartbeat_input };
-        self.write(after.map(|it| (group_id.to_owned(), Some(it))).into_iter().collect(), deferred);
+        self.write(
+            updated.map(|it| (group_id.to_owned(), Some(it))).into_iter().collect(),
+            deferred,
+        );
         self.run();
     }
 
-    pub(crate) fn classic_join(&mut self, request: RequestNumber, group_id: &str, member_id: &str) {
+    pub(crate) fn classic_join(&mut self, request: RequestId, group_id: &str, member_id: &str) {
         let error = ErrorCode::UnknownMemberId;
         let is_empty_streams = self
             .log
@@ -91,7 +97,7 @@ impl Broker {
             .get(group_id)
             .is_some_and(|it| it.is_streams() && it.members.is_empty());
         if !member_id.is_empty() && is_empty_streams {
-            // The join would be refused, so the plugin is not called.
+            // The join would be rejected, so the plugin is not called.
             return self.respond(request, Response::Other { error });
         }
         let streams = self.log.latest.streams(group_id);
@@ -106,12 +112,12 @@ impl Broker {
     }
 
     /// Asks the plugin to delete the group's description before a classic join converts the group.
-    pub(super) fn convert(&mut self, request: RequestNumber, group_id: &str) {
+    pub(super) fn start_conversion_to_classic(&mut self, request: RequestId, group_id: &str) {
         self.record_overlap(group_id);
         match self.manager.classic_join(group_id, &self.log.groups(), self.now) {
             ClassicJoin::Pending(operation) => drop(self.requests.insert(operation, request)),
-            // `Admitted` means that the group got a member or was cleaned up meanwhile. The client
-            // rejoins.
+            // `Admitted` means that the group got a member or its description was deleted
+            // meanwhile. The client rejoins.
             ClassicJoin::Refused | ClassicJoin::Admitted => {
                 let error = ErrorCode::RebalanceInProgress;
                 self.respond(request, Response::Other { error });
@@ -121,7 +127,7 @@ impl Broker {
 
     /// Handles the classic join, in the same write as the conversion. The response is sent before
     /// the records are committed.
-    pub(super) fn join(&mut self, request: RequestNumber, group_id: &str) {
+    pub(super) fn join(&mut self, request: RequestId, group_id: &str) {
         let latest = self.log.latest.0.get(group_id).cloned();
         let streams = latest.as_ref().and_then(Group::streams);
         let error = match &latest {
@@ -135,23 +141,26 @@ impl Broker {
             Some(group) if group.kind == "classic" => ErrorCode::MemberIdRequired,
             _ => {
                 let classic = Group::new("classic");
-                self.write(vec![(group_id.to_owned(), Some(classic))], Deferred::Join);
+                self.write(
+                    vec![(group_id.to_owned(), Some(classic))],
+                    Deferred::ClassicGroupCreation,
+                );
                 ErrorCode::MemberIdRequired
             }
         };
         self.respond(request, Response::Other { error });
     }
 
-    pub(crate) fn delete_groups(&mut self, request: RequestNumber, group_ids: Vec<String>) {
-        self.log.requested.insert(request, group_ids.clone());
+    pub(crate) fn delete_groups(&mut self, request: RequestId, group_ids: Vec<String>) {
+        self.log.delete_groups_requests.insert(request, group_ids.clone());
         self.write(Vec::new(), Deferred::DeleteGroups { request, group_ids });
         self.run();
     }
 
     /// Writes the tombstones, as the last step of `DeleteGroups`.
-    pub(super) fn tombstone(
+    pub(super) fn write_tombstones(
         &mut self,
-        request: RequestNumber,
+        request: RequestId,
         failed: &[Arc<str>],
         remaining: &[Arc<str>],
     ) {
@@ -182,7 +191,7 @@ impl Broker {
         }
     }
 
-    pub(crate) fn cleanup(&mut self, request: RequestNumber) {
+    pub(crate) fn cleanup(&mut self, request: RequestId) {
         let is_busy = self.log.latest.0.keys().any(|id| self.manager.is_busy(id));
         match self.manager.start_cleanup(&self.log.groups(), self.now) {
             Cleanup::Skipped => self.respond(request, Response::CleanupSkipped),
@@ -198,14 +207,14 @@ impl Broker {
     }
 
     /// Expires the groups of any type that have neither members nor offsets.
-    pub(crate) fn expire_groups(&mut self, request: RequestNumber) {
+    pub(crate) fn expire_groups(&mut self, request: RequestId) {
         let expired = self.log.latest.0.iter().filter(|(group_id, group)| {
             group.members.is_empty()
                 && !group.has_offsets
                 && self.manager.may_remove(group_id, group.streams().as_ref())
         });
         let changes = expired.map(|(group_id, _)| (group_id.clone(), None)).collect();
-        self.write(changes, Deferred::Sweep { request });
+        self.write(changes, Deferred::GroupExpiration { request });
         self.run();
     }
 }

@@ -1,4 +1,5 @@
-//! A broker that leads some partitions of the internal topics, and serves requests by dispatch.
+//! A test broker that leads some partitions of the internal topics, and serves requests through
+//! `wire::dispatch`, which splits each request into coordinator calls.
 
 use kafka_coordination::broker::{GroupShard, PartitionLog, PluginCall, Shard, TransactionShard};
 use kafka_coordination::group::streams::{StreamsConfig, TopologyDescription};
@@ -30,9 +31,9 @@ pub(super) struct Host {
     pub(super) authorizer: Authorizer,
     /// The batches of all partitions of `__consumer_offsets`.
     pub(super) offset_batches: Vec<BatchHeader>,
-    /// The markers of data partitions.
+    /// The data partitions to which a transaction marker was written.
     pub(super) markers: Vec<TopicPartition>,
-    /// How many calls the last request has made.
+    /// The number of calls into which the last request was split.
     pub(super) calls: usize,
     /// The plugin for topology descriptions, which fails while it is `None`.
     pub(super) plugin: Option<InMemoryPlugin<TopologyDescription>>,
@@ -79,17 +80,17 @@ fn call_plugin(
     shard: &mut GroupShard,
     env: &mut GroupEnv<'_>,
 ) {
-    let ending = |is_done| if is_done { Ending::Done } else { Ending::Failed(None) };
+    let call_result = |is_done| if is_done { Ending::Done } else { Ending::Failed(None) };
     match call {
         PluginCall::Set(call, description) => {
             shard.set_ended(
                 &call,
-                ending(plugin.is_some_and(|it| it.set(&call, description))),
+                call_result(plugin.is_some_and(|it| it.set(&call, description))),
                 env,
             );
         }
         PluginCall::Delete(call) => {
-            shard.delete_ended(&call, ending(plugin.is_some_and(|it| it.delete(&call))), env);
+            shard.delete_ended(&call, call_result(plugin.is_some_and(|it| it.delete(&call))), env);
         }
         PluginCall::Get(call) => {
             let found = plugin.map(|it| it.get(call.group_id(), call.epoch()).cloned());
@@ -138,7 +139,7 @@ impl Host {
             host.groups.insert(index, groups);
             let shard = TransactionShard::new(TransactionConfig::default(), 0);
             host.transactions.insert(index, (shard, log(TransactionShard::TOPIC, index)));
-            host.with_transactions(index, |_, _, _| None);
+            host.with_transaction_shard(index, |_, _, _| None);
         }
         host
     }
@@ -147,21 +148,21 @@ impl Host {
         let header = RequestHeader::default()
             .with_request_api_version(version)
             .with_client_id(Some("client".into()));
-        let by_prefix = |pattern: &str| {
+        let prefix_matcher = |pattern: &str| {
             let prefix = pattern.strip_suffix(".*")?.to_owned();
             let matcher: IdMatcher = Box::new(move |id| id.starts_with(&prefix));
             Some(matcher)
         };
         let context =
             Context::new(&header, [10, 0, 0, 1].into(), &self.image, PARTITIONS, PARTITIONS);
-        call(&context.with_authorizer(&self.authorizer).with_id_patterns(&by_prefix))
+        call(&context.with_authorizer(&self.authorizer).with_id_patterns(&prefix_matcher))
     }
 
     pub(super) fn exchange(&self, version: i16, request: impl Into<RequestKind>) -> Exchange {
         self.with_context(version, |context| Exchange::new(request.into(), context).unwrap())
     }
 
-    /// Runs all calls that are ready, and completes them in the reverse order.
+    /// Serves a request: runs all calls that are ready, and completes them in reverse order.
     pub(super) fn serve(&mut self, version: i16, request: impl Into<RequestKind>) -> ResponseKind {
         let exchange = self.exchange(version, request);
         self.complete(version, exchange)
@@ -195,7 +196,7 @@ impl Host {
                 })
             }),
             Call::Transaction(call) => self
-                .with_transactions(call.partition(), |shard, log, env| {
+                .with_transaction_shard(call.partition(), |shard, log, env| {
                     call.start(shard, log, REQUEST, env)
                 }),
             Call::Admission(call) => {
@@ -213,7 +214,7 @@ impl Host {
         reply.unwrap_or_else(|| ErrorCode::NotCoordinator.into())
     }
 
-    fn with_transactions(
+    fn with_transaction_shard(
         &mut self,
         partition: u32,
         call: impl FnOnce(

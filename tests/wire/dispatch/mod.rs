@@ -1,5 +1,5 @@
-//! Dispatch splits a request into calls of the `broker` layer, and merges their replies into one
-//! response.
+//! `wire::dispatch` splits a request into calls to the coordinators (the `broker` module), and
+//! merges their results into one response.
 
 mod host;
 mod requests;
@@ -22,8 +22,9 @@ use kafka_protocol::messages::{
     ListTransactionsRequest, MetadataRequest, RequestKind, ResponseKind,
 };
 use requests::{
-    add_offsets, add_partitions, codes, commit, consumer_join, end, fetch, group_requests, init,
-    join, markers, str_bytes, transaction_requests, txn_commit,
+    add_offsets, add_partitions, consumer_join, end_txn, error_codes, group_requests,
+    init_producer_id, join_group, offset_commit, offset_fetch, str_bytes, transaction_requests,
+    txn_offset_commit, write_txn_markers,
 };
 
 const OK: ErrorCode = ErrorCode::None;
@@ -39,36 +40,39 @@ macro_rules! serve {
 }
 
 fn start_producer(host: &mut Host, id: &str) -> ProducerKey {
-    let response = serve!(host, InitProducerId, 5, init(Some(id)));
+    let response = serve!(host, InitProducerId, 5, init_producer_id(Some(id)));
     assert_eq!(response.error_code, 0);
     ProducerKey::new(*response.producer_id, response.producer_epoch)
 }
 
-fn offsets(host: &mut Host, group: &str) -> Vec<i64> {
-    let response = serve!(host, OffsetFetch, 9, fetch(&[group]));
+fn committed_offsets(host: &mut Host, group: &str) -> Vec<i64> {
+    let response = serve!(host, OffsetFetch, 9, offset_fetch(&[group]));
     let partitions = response.groups[0].topics.iter().flat_map(|topic| &topic.partitions);
     partitions.map(|it| it.committed_offset).collect()
 }
 
 #[test]
-fn offsets_of_a_transaction_count_only_if_it_commits() {
+fn transactional_offsets_are_visible_only_if_the_transaction_commits() {
     // Old clients send `AddOffsetsToTxn`; for new clients the broker adds the partition.
     for (version, commits) in [(3, false), (3, true), (5, false), (5, true)] {
         let mut host = Host::new();
         let producer = start_producer(&mut host, "t");
         if version == 3 {
-            let refused = host.serve(version, txn_commit("g", producer, 7));
-            assert_eq!(codes(&refused), [ErrorCode::InvalidTxnState]);
-            assert_eq!(codes(&host.serve(3, add_offsets("g", producer))), [OK]);
+            let rejected = host.serve(version, txn_offset_commit("g", producer, 7));
+            assert_eq!(error_codes(&rejected), [ErrorCode::InvalidTxnState]);
+            assert_eq!(error_codes(&host.serve(3, add_offsets("g", producer))), [OK]);
         }
         // Only the first commit needs the transaction coordinator.
         for (offset, calls) in [(8, 3), (9, 1)] {
-            assert_eq!(codes(&host.serve(version, txn_commit("g", producer, offset))), [OK]);
+            assert_eq!(
+                error_codes(&host.serve(version, txn_offset_commit("g", producer, offset))),
+                [OK]
+            );
             assert_eq!(host.calls, calls);
         }
-        assert!(offsets(&mut host, "g").is_empty());
-        assert_eq!(codes(&host.serve(version, end(producer, commits))), [OK]);
-        assert_eq!(offsets(&mut host, "g"), commits.then_some(9).as_slice());
+        assert!(committed_offsets(&mut host, "g").is_empty());
+        assert_eq!(error_codes(&host.serve(version, end_txn(producer, commits))), [OK]);
+        assert_eq!(committed_offsets(&mut host, "g"), commits.then_some(9).as_slice());
         let batches = &host.offset_batches;
         assert!(batches.iter().all(|it| it.is_transactional && it.producer_id == producer.id));
         assert_eq!(
@@ -84,15 +88,15 @@ fn a_request_with_many_groups_is_split_by_coordinator() {
     let groups = ["a", "b", "c", "d"];
     assert_eq!(groups.map(|id| partition_of(id, PARTITIONS)), [1, 2, 0, 1]);
     for (offset, group) in (0..).zip(groups) {
-        assert_eq!(codes(&host.serve(9, commit(group, "orders", offset))), [OK]);
+        assert_eq!(error_codes(&host.serve(9, offset_commit(group, "orders", offset))), [OK]);
     }
     host.groups.remove(&2);
-    let elsewhere = ErrorCode::NotCoordinator;
+    let not_coordinator = ErrorCode::NotCoordinator;
 
-    let fetched = serve!(host, OffsetFetch, 9, fetch(&groups));
+    let fetched = serve!(host, OffsetFetch, 9, offset_fetch(&groups));
     let first = |index: usize| fetched.groups[index].topics[0].partitions[0].committed_offset;
     assert_eq!([0, 2, 3].map(first), [0, 2, 3]);
-    assert_eq!(codes(&fetched.into()), [OK, elsewhere, OK, OK]);
+    assert_eq!(error_codes(&fetched.into()), [OK, not_coordinator, OK, OK]);
 
     let listed = serve!(host, ListGroups, 5, ListGroupsRequest::default());
     assert_eq!(
@@ -102,23 +106,23 @@ fn a_request_with_many_groups_is_split_by_coordinator() {
 
     let ids = ["a", "b", "c", "d", "a"].map(str_bytes).to_vec();
     let described = host.serve(6, DescribeGroupsRequest::default().with_groups(ids.clone()));
-    assert_eq!((codes(&described), host.calls), (vec![OK, OK, OK, elsewhere], 3));
+    assert_eq!((error_codes(&described), host.calls), (vec![OK, OK, OK, not_coordinator], 3));
     let deleted =
         serve!(host, DeleteGroups, 2, DeleteGroupsRequest::default().with_groups_names(ids));
     assert_eq!(deleted.results[3].group_id.as_str(), "b");
-    assert_eq!((codes(&deleted.into()), host.calls), (vec![OK, OK, OK, elsewhere], 3));
-    assert!(offsets(&mut host, "d").is_empty());
+    assert_eq!((error_codes(&deleted.into()), host.calls), (vec![OK, OK, OK, not_coordinator], 3));
+    assert!(committed_offsets(&mut host, "d").is_empty());
 
     // `ListGroups` fails while a partition loads, because the list would be incomplete.
     host.groups.insert(2, (GroupShard::new(GroupConfig::default(), 0), log(GroupShard::TOPIC, 2)));
     let listed = host.serve(5, ListGroupsRequest::default());
-    assert_eq!(codes(&listed), [ErrorCode::CoordinatorLoadInProgress]);
+    assert_eq!(error_codes(&listed), [ErrorCode::CoordinatorLoadInProgress]);
 }
 
 #[test]
 fn members_join_with_their_client_id_and_address() {
     let mut host = Host::new();
-    assert_eq!(serve!(host, JoinGroup, 3, join("g")).generation_id, 1);
+    assert_eq!(serve!(host, JoinGroup, 3, join_group("g")).generation_id, 1);
     let describe = DescribeGroupsRequest::default().with_groups(vec![str_bytes("g")]);
     let described =
         serve!(host, DescribeGroups, 6, describe.with_include_authorized_operations(true));
@@ -128,22 +132,25 @@ fn members_join_with_their_client_id_and_address() {
 
     assert_eq!(serve!(host, ConsumerGroupHeartbeat, 1, consumer_join("h", "orders")).error_code, 0);
     let by_regex = consumer_join("i", "orders").with_subscribed_topic_regex(Some(str_bytes("o.*")));
-    assert_eq!(codes(&host.serve(1, by_regex)), [ErrorCode::InvalidRegularExpression]);
+    assert_eq!(error_codes(&host.serve(1, by_regex)), [ErrorCode::InvalidRegularExpression]);
 }
 
 #[test]
-fn a_broker_without_the_coordinator_refuses_each_api() {
+fn a_broker_without_the_coordinator_returns_not_coordinator_for_each_api() {
     let mut host = Host::new();
     host.transactions.clear();
     for (version, request) in transaction_requests() {
-        assert_eq!(codes(&host.serve(version, request)), [ErrorCode::NotCoordinator]);
+        assert_eq!(error_codes(&host.serve(version, request)), [ErrorCode::NotCoordinator]);
     }
     host.groups.clear();
     for (version, request) in group_requests() {
-        assert_eq!(codes(&host.serve(version, request)), [ErrorCode::NotCoordinator]);
+        assert_eq!(error_codes(&host.serve(version, request)), [ErrorCode::NotCoordinator]);
     }
-    assert_eq!(*serve!(host, InitProducerId, 5, init(None)).producer_id, 1_000);
-    assert_eq!(codes(&host.serve(5, init(Some("")))), [ErrorCode::InvalidRequest]);
+    assert_eq!(*serve!(host, InitProducerId, 5, init_producer_id(None)).producer_id, 1_000);
+    assert_eq!(
+        error_codes(&host.serve(5, init_producer_id(Some("")))),
+        [ErrorCode::InvalidRequest]
+    );
 }
 
 #[test]
@@ -163,7 +170,7 @@ fn a_call_with_a_missing_or_empty_reply_gives_an_error_response() {
                 Some(_) => ErrorCode::UnknownServerError,
                 None => ErrorCode::CoordinatorNotAvailable,
             };
-            assert_eq!(codes(&response), [expected], "{request:?}");
+            assert_eq!(error_codes(&response), [expected], "{request:?}");
         }
     }
 }
@@ -173,7 +180,10 @@ fn a_call_on_the_wrong_partition_writes_nothing() {
     let mut host = Host::new();
     let other = host.groups.remove(&0).unwrap();
     host.groups.insert(partition_of("a", PARTITIONS), other);
-    assert_eq!(codes(&host.serve(9, commit("a", "orders", 1))), [ErrorCode::NotCoordinator]);
+    assert_eq!(
+        error_codes(&host.serve(9, offset_commit("a", "orders", 1))),
+        [ErrorCode::NotCoordinator]
+    );
     assert_eq!(host.offset_batches, []);
 }
 
@@ -185,7 +195,7 @@ fn an_unauthorized_request_reaches_no_coordinator() {
         host.authorizer = authorizer;
         for (version, request) in requests {
             let response = host.serve(version, request.clone());
-            assert_eq!((codes(&response), host.calls), (vec![code], 0), "{request:?}");
+            assert_eq!((error_codes(&response), host.calls), (vec![code], 0), "{request:?}");
         }
     };
     let mut requests = group_requests();
@@ -194,21 +204,21 @@ fn an_unauthorized_request_reaches_no_coordinator() {
 
     let code = ErrorCode::TransactionalIdAuthorizationFailed;
     check(|_, it| it != Resource::TransactionalId("t"), transaction_requests(), code);
-    let two_phase = vec![(5, init(Some("t")).with_enable_2_pc(true).into())];
+    let two_phase = vec![(5, init_producer_id(Some("t")).with_enable_2_pc(true).into())];
     check(|it, _| it != Operation::TwoPhaseCommit, two_phase, code);
 
     let requests = vec![
         (1, consumer_join("g", "orders").into()),
-        (9, commit("g", "orders", 1).into()),
-        (5, txn_commit("g", producer, 1).into()),
+        (9, offset_commit("g", "orders", 1).into()),
+        (5, txn_offset_commit("g", producer, 1).into()),
         (3, add_partitions(producer, &["orders"]).into()),
     ];
     check(|_, it| it != Resource::Topic("orders"), requests, ErrorCode::TopicAuthorizationFailed);
 
     let requests = vec![
-        (5, init(None).into()),
+        (5, init_producer_id(None).into()),
         (4, add_partitions(producer, &["orders"]).into()),
-        (1, markers("orders", &[0]).into()),
+        (1, write_txn_markers("orders", &[0]).into()),
     ];
     let code = ErrorCode::ClusterAuthorizationFailed;
     check(|_, it| !matches!(it, Resource::Cluster | Resource::AnyTopic), requests, code);
@@ -218,22 +228,25 @@ fn an_unauthorized_request_reaches_no_coordinator() {
 fn responses_hide_what_the_client_may_not_describe() {
     let mut host = Host::new();
     for (id, topic, offset) in [("g", "orders", 1), ("g", "secret", 2), ("secret", "orders", 3)] {
-        assert_eq!(codes(&host.serve(9, commit(id, topic, offset))), [OK]);
+        assert_eq!(error_codes(&host.serve(9, offset_commit(id, topic, offset))), [OK]);
     }
-    assert_eq!(codes(&host.serve(1, consumer_join("h", "secret"))), [OK]);
+    assert_eq!(error_codes(&host.serve(1, consumer_join("h", "secret"))), [OK]);
     let producer = start_producer(&mut host, "t");
-    assert_eq!(codes(&host.serve(3, add_partitions(producer, &["orders", "secret"]))), [OK, OK]);
+    assert_eq!(
+        error_codes(&host.serve(3, add_partitions(producer, &["orders", "secret"]))),
+        [OK, OK]
+    );
     start_producer(&mut host, "secret");
     host.authorizer = |_, resource| match resource {
         Resource::Topic(it) | Resource::Group(it) | Resource::TransactionalId(it) => it != "secret",
         _ => false,
     };
 
-    assert_eq!(offsets(&mut host, "g"), [1]);
+    assert_eq!(committed_offsets(&mut host, "g"), [1]);
     let listed = serve!(host, ListGroups, 5, ListGroupsRequest::default());
     assert_eq!(listed.groups.iter().map(|it| it.group_id.as_str()).collect::<Vec<_>>(), ["g", "h"]);
     let describe = ConsumerGroupDescribeRequest::default().with_group_ids(vec![str_bytes("h")]);
-    assert_eq!(codes(&host.serve(1, describe)), [ErrorCode::TopicAuthorizationFailed]);
+    assert_eq!(error_codes(&host.serve(1, describe)), [ErrorCode::TopicAuthorizationFailed]);
     let listed = serve!(host, ListTransactions, 2, ListTransactionsRequest::default());
     assert_eq!(
         listed.transaction_states.iter().map(|it| &**it.transactional_id).collect::<Vec<_>>(),
@@ -255,7 +268,7 @@ fn list_transactions_uses_the_pattern_matcher_of_the_host() {
     let list =
         |it| ListTransactionsRequest::default().with_transactional_id_pattern(Some(str_bytes(it)));
     assert_eq!(serve!(host, ListTransactions, 2, list("pay.*")).transaction_states.len(), 2);
-    assert_eq!(codes(&host.serve(2, list("("))), [ErrorCode::InvalidRegularExpression]);
+    assert_eq!(error_codes(&host.serve(2, list("("))), [ErrorCode::InvalidRegularExpression]);
 }
 
 #[test]
@@ -264,22 +277,22 @@ fn add_partitions_to_txn_adds_or_verifies_with_a_result_per_partition() {
     let producer = start_producer(&mut host, "t");
     let added = host.serve(3, add_partitions(producer, &["orders", "missing"]));
     assert_eq!(
-        codes(&added),
+        error_codes(&added),
         [ErrorCode::OperationNotAttempted, ErrorCode::UnknownTopicOrPartition]
     );
-    assert_eq!(codes(&host.serve(3, add_partitions(producer, &["orders"]))), [OK]);
+    assert_eq!(error_codes(&host.serve(3, add_partitions(producer, &["orders"]))), [OK]);
     let verified = host.serve(5, add_partitions(producer, &["secret", "orders"]));
-    assert_eq!(codes(&verified), [ErrorCode::TransactionAbortable, OK]);
+    assert_eq!(error_codes(&verified), [ErrorCode::TransactionAbortable, OK]);
 }
 
 #[test]
 fn add_partitions_to_txn_authorizes_a_topic_once_for_all_its_partitions() {
-    static CHECKS: AtomicUsize = AtomicUsize::new(0);
+    static AUTHORIZER_CALLS: AtomicUsize = AtomicUsize::new(0);
     let mut host = Host::new();
     let producer = start_producer(&mut host, "t");
     host.authorizer = |_, resource| {
         let Resource::Topic(topic) = resource else { return true };
-        CHECKS.fetch_add(1, Ordering::Relaxed);
+        AUTHORIZER_CALLS.fetch_add(1, Ordering::Relaxed);
         topic != "secret"
     };
     let mut request = add_partitions(producer, &["missing", "secret", "orders"]);
@@ -289,20 +302,23 @@ fn add_partitions_to_txn_authorizes_a_topic_once_for_all_its_partitions() {
     let (unknown, denied) =
         (ErrorCode::UnknownTopicOrPartition, ErrorCode::TopicAuthorizationFailed);
     assert_eq!(
-        codes(&host.serve(3, request)),
+        error_codes(&host.serve(3, request)),
         [unknown, unknown, denied, denied, unknown, ErrorCode::OperationNotAttempted]
     );
-    assert_eq!(CHECKS.load(Ordering::Relaxed), 3);
+    assert_eq!(AUTHORIZER_CALLS.load(Ordering::Relaxed), 3);
 }
 
 #[test]
 fn markers_go_to_the_log_or_through_the_group_coordinator() {
     let mut host = Host::new();
     let unknown = ErrorCode::UnknownTopicOrPartition;
-    assert_eq!(codes(&host.serve(1, markers("orders", &[2, 1, -1, 1]))), [unknown, OK, unknown]);
+    assert_eq!(
+        error_codes(&host.serve(1, write_txn_markers("orders", &[2, 1, -1, 1]))),
+        [unknown, OK, unknown]
+    );
     host.groups.remove(&1);
-    let written = host.serve(1, markers(GroupShard::TOPIC, &[0, 1]));
-    assert_eq!(codes(&written), [OK, ErrorCode::NotLeaderOrFollower]);
+    let written = host.serve(1, write_txn_markers(GroupShard::TOPIC, &[0, 1]));
+    assert_eq!(error_codes(&written), [OK, ErrorCode::NotLeaderOrFollower]);
     assert_eq!((host.markers.len(), host.offset_batches.len()), (1, 1));
 }
 
@@ -344,7 +360,7 @@ fn the_advertised_versions_are_those_that_decode() {
 }
 
 #[test]
-fn a_batched_admission_gets_only_the_result_of_its_own_producer() {
+fn a_batched_partition_verification_gets_only_the_result_of_its_own_producer() {
     let mut host = Host::new();
     let (fenced, producer) = (start_producer(&mut host, "t"), start_producer(&mut host, "t"));
     let other = start_producer(&mut host, "u");
@@ -363,12 +379,19 @@ fn a_batched_admission_gets_only_the_result_of_its_own_producer() {
     }
     let results =
         |response: Option<&_>| batch.clone().results(response).map(|it| it.1).collect::<Vec<_>>();
-    let (stale, retry) = (ErrorCode::InvalidProducerEpoch, ErrorCode::NetworkException);
+    let (invalid_epoch, network_error) =
+        (ErrorCode::InvalidProducerEpoch, ErrorCode::NetworkException);
     let response = serve!(host, AddPartitionsToTxn, 5, batch.request());
-    assert_eq!(results(Some(&response)), [stale, retry, OK, OK, ErrorCode::TransactionAbortable]);
-    assert_eq!(results(None), [stale, retry, retry, retry, retry]);
+    assert_eq!(
+        results(Some(&response)),
+        [invalid_epoch, network_error, OK, OK, ErrorCode::TransactionAbortable]
+    );
+    assert_eq!(
+        results(None),
+        [invalid_epoch, network_error, network_error, network_error, network_error]
+    );
 
     let denied = ErrorCode::ClusterAuthorizationFailed;
-    let refused = response.with_error_code(denied.code());
-    assert_eq!(results(Some(&refused)), [stale, retry, denied, denied, denied]);
+    let rejected = response.with_error_code(denied.code());
+    assert_eq!(results(Some(&rejected)), [invalid_epoch, network_error, denied, denied, denied]);
 }

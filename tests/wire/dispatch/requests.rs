@@ -10,7 +10,7 @@ pub(super) fn str_bytes<T: From<StrBytes>>(string: &str) -> T {
     StrBytes::from_string(string.to_owned()).into()
 }
 
-pub(super) fn commit(group: &str, topic: &str, offset: i64) -> OffsetCommitRequest {
+pub(super) fn offset_commit(group: &str, topic: &str, offset: i64) -> OffsetCommitRequest {
     use offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
     let partitions = vec![OffsetCommitRequestPartition::default().with_committed_offset(offset)];
     let topic =
@@ -19,7 +19,7 @@ pub(super) fn commit(group: &str, topic: &str, offset: i64) -> OffsetCommitReque
 }
 
 /// A `TxnOffsetCommit` request of the transactional id `t`.
-pub(super) fn txn_commit(
+pub(super) fn txn_offset_commit(
     group: &str,
     producer: ProducerKey,
     offset: i64,
@@ -36,18 +36,18 @@ pub(super) fn txn_commit(
 }
 
 /// An `OffsetFetch` request (version 8 or later) for all offsets of these groups.
-pub(super) fn fetch(groups: &[&str]) -> OffsetFetchRequest {
+pub(super) fn offset_fetch(groups: &[&str]) -> OffsetFetchRequest {
     let group = offset_fetch_request::OffsetFetchRequestGroup::default().with_topics(None);
     let groups = groups.iter().map(|id| group.clone().with_group_id(str_bytes(id)));
     OffsetFetchRequest::default().with_groups(groups.collect())
 }
 
-pub(super) fn init(id: Option<&str>) -> InitProducerIdRequest {
+pub(super) fn init_producer_id(id: Option<&str>) -> InitProducerIdRequest {
     let request = InitProducerIdRequest::default().with_transaction_timeout_ms(60_000);
     request.with_transactional_id(id.map(str_bytes))
 }
 
-pub(super) fn end(producer: ProducerKey, commit: bool) -> EndTxnRequest {
+pub(super) fn end_txn(producer: ProducerKey, commit: bool) -> EndTxnRequest {
     let request =
         EndTxnRequest::default().with_transactional_id(str_bytes("t")).with_committed(commit);
     request.with_producer_id(producer.id.into()).with_producer_epoch(producer.epoch)
@@ -80,7 +80,7 @@ pub(super) fn add_partitions(producer: ProducerKey, topics: &[&str]) -> AddParti
         .with_v3_and_below_topics(topics)
 }
 
-pub(super) fn markers(topic: &str, partitions: &[i32]) -> WriteTxnMarkersRequest {
+pub(super) fn write_txn_markers(topic: &str, partitions: &[i32]) -> WriteTxnMarkersRequest {
     use write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
     let topic = WritableTxnMarkerTopic::default().with_name(str_bytes(topic));
     let topics = vec![topic.with_partition_indexes(partitions.to_vec())];
@@ -88,7 +88,7 @@ pub(super) fn markers(topic: &str, partitions: &[i32]) -> WriteTxnMarkersRequest
         .with_markers(vec![WritableTxnMarker::default().with_topics(topics)])
 }
 
-pub(super) fn join(group: &str) -> JoinGroupRequest {
+pub(super) fn join_group(group: &str) -> JoinGroupRequest {
     let protocol =
         join_group_request::JoinGroupRequestProtocol::default().with_name(str_bytes("range"));
     JoinGroupRequest::default()
@@ -112,14 +112,14 @@ pub(super) fn consumer_join(group: &str, topic: &str) -> ConsumerGroupHeartbeatR
 pub(super) fn group_requests() -> Vec<(i16, RequestKind)> {
     let g = || str_bytes::<GroupId>("g");
     vec![
-        (9, join("g").into()),
+        (9, join_group("g").into()),
         (3, SyncGroupRequest::default().with_group_id(g()).into()),
         (4, HeartbeatRequest::default().with_group_id(g()).into()),
         (5, LeaveGroupRequest::default().with_group_id(g()).into()),
         (1, consumer_join("g", "orders").into()),
-        (9, commit("g", "orders", 1).into()),
-        (5, txn_commit("g", ProducerKey::new(0, 0), 1).into()),
-        (9, fetch(&["g"]).into()),
+        (9, offset_commit("g", "orders", 1).into()),
+        (5, txn_offset_commit("g", ProducerKey::new(0, 0), 1).into()),
+        (9, offset_fetch(&["g"]).into()),
         (0, OffsetDeleteRequest::default().with_group_id(g()).into()),
         (6, DescribeGroupsRequest::default().with_groups(vec![g()]).into()),
         (1, ConsumerGroupDescribeRequest::default().with_group_ids(vec![g()]).into()),
@@ -131,11 +131,11 @@ pub(super) fn group_requests() -> Vec<(i16, RequestKind)> {
 pub(super) fn transaction_requests() -> Vec<(i16, RequestKind)> {
     let producer = ProducerKey::new(0, 0);
     vec![
-        (5, init(Some("t")).into()),
+        (5, init_producer_id(Some("t")).into()),
         (3, add_partitions(producer, &["orders"]).into()),
         (4, add_offsets("g", producer).into()),
-        (5, end(producer, true).into()),
-        (5, txn_commit("g", producer, 1).into()),
+        (5, end_txn(producer, true).into()),
+        (5, txn_offset_commit("g", producer, 1).into()),
         (
             0,
             DescribeTransactionsRequest::default()
@@ -146,8 +146,8 @@ pub(super) fn transaction_requests() -> Vec<(i16, RequestKind)> {
 }
 
 /// Returns the top-level error code of a response, or the codes of its groups, ids or partitions.
-pub(super) fn codes(response: &ResponseKind) -> Vec<ErrorCode> {
-    macro_rules! each {
+pub(super) fn error_codes(response: &ResponseKind) -> Vec<ErrorCode> {
+    macro_rules! collect_error_codes {
         ($list:expr) => {
             $list.iter().map(|it| it.error_code).collect()
         };
@@ -176,14 +176,14 @@ pub(super) fn codes(response: &ResponseKind) -> Vec<ErrorCode> {
                 .map(|it| it.partition_error_code)
                 .collect()
         }
-        ResponseKind::OffsetCommit(it) => each!(it.topics, partitions),
-        ResponseKind::TxnOffsetCommit(it) => each!(it.topics, partitions),
-        ResponseKind::WriteTxnMarkers(it) => each!(it.markers[0].topics, partitions),
-        ResponseKind::OffsetFetch(it) => each!(it.groups),
-        ResponseKind::DescribeGroups(it) => each!(it.groups),
-        ResponseKind::ConsumerGroupDescribe(it) => each!(it.groups),
-        ResponseKind::DeleteGroups(it) => each!(it.results),
-        ResponseKind::DescribeTransactions(it) => each!(it.transaction_states),
+        ResponseKind::OffsetCommit(it) => collect_error_codes!(it.topics, partitions),
+        ResponseKind::TxnOffsetCommit(it) => collect_error_codes!(it.topics, partitions),
+        ResponseKind::WriteTxnMarkers(it) => collect_error_codes!(it.markers[0].topics, partitions),
+        ResponseKind::OffsetFetch(it) => collect_error_codes!(it.groups),
+        ResponseKind::DescribeGroups(it) => collect_error_codes!(it.groups),
+        ResponseKind::ConsumerGroupDescribe(it) => collect_error_codes!(it.groups),
+        ResponseKind::DeleteGroups(it) => collect_error_codes!(it.results),
+        ResponseKind::DescribeTransactions(it) => collect_error_codes!(it.transaction_states),
         other => panic!("{other:?}"),
     };
     codes.into_iter().map(|code| ErrorCode::from_code(code).unwrap()).collect()

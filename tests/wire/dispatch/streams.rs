@@ -1,4 +1,4 @@
-//! Dispatch of streams group requests that Kafka's message classes have encoded.
+//! Request handling for the streams group APIs, with requests that Kafka's message classes encoded.
 
 use kafka_coordination::ErrorCode;
 use kafka_coordination::group::streams::StreamsHeartbeatResponse;
@@ -10,9 +10,9 @@ use kafka_coordination::wire::streams::{
 use kafka_protocol::messages::{DeleteGroupsRequest, GroupId, ResponseKind};
 
 use super::host::Host;
-use crate::streams::{encoded, kafka, request};
+use crate::streams::{encoded, kafka_messages, request};
 
-const PUSH: StreamsApi = StreamsApi::TopologyDescriptionUpdate;
+const DESCRIPTION_UPDATE: StreamsApi = StreamsApi::TopologyDescriptionUpdate;
 
 fn serve(host: &mut Host, version: i16, request: StreamsRequest) -> StreamsResponse {
     let exchange = host.with_context(version, |context| Exchange::streams(request, context));
@@ -35,18 +35,18 @@ fn heartbeat(
     }
 }
 
-fn push(host: &mut Host) -> ErrorCode {
-    match serve(host, 0, request(PUSH, 0, 0)) {
+fn update_description(host: &mut Host) -> ErrorCode {
+    match serve(host, 0, request(DESCRIPTION_UPDATE, 0, 0)) {
         StreamsResponse::TopologyDescriptionUpdate { code, .. } => code,
         other => panic!("{other:?}"),
     }
 }
 
-/// A broker with the group `words`, whose description is stored.
+/// A broker with the streams group `words`, whose topology description is stored.
 fn host_with_group() -> Host {
     let mut host = Host::new();
     assert!(heartbeat(&mut host, 0, |_| {}).unwrap().is_description_required);
-    assert_eq!(push(&mut host), ErrorCode::None);
+    assert_eq!(update_description(&mut host), ErrorCode::None);
     host
 }
 
@@ -64,7 +64,7 @@ fn describe_responses_equal_kafkas() {
     let api = StreamsApi::Describe;
     for version in api.versions() {
         let response = serve(&mut host, version, request(api, version, 0));
-        assert_eq!([encoded(api, version, &response)], *kafka("response", api, version));
+        assert_eq!([encoded(api, version, &response)], *kafka_messages("response", api, version));
     }
 }
 
@@ -74,7 +74,7 @@ fn not_coordinator_responses_equal_kafkas() {
     host.groups.clear();
     for &api in StreamsApi::ALL {
         let response = serve(&mut host, 0, request(api, 0, 0));
-        assert_eq!([encoded(api, 0, &response)], *kafka("refused", api, 0));
+        assert_eq!([encoded(api, 0, &response)], *kafka_messages("refused", api, 0));
     }
 }
 
@@ -83,12 +83,12 @@ fn a_member_must_be_authorized_for_the_group_and_all_topics_of_its_topology() {
     let mut host = host_with_group();
     host.authorizer = |operation, _| operation != Operation::Read;
     assert_eq!(heartbeat(&mut host, 0, |_| {}), Err(ErrorCode::GroupAuthorizationFailed));
-    assert_eq!(push(&mut host), ErrorCode::GroupAuthorizationFailed);
+    assert_eq!(update_description(&mut host), ErrorCode::GroupAuthorizationFailed);
     host.authorizer = |_, resource| resource != Resource::Topic("out");
     assert_eq!(heartbeat(&mut host, 0, |_| {}), Err(ErrorCode::TopicAuthorizationFailed));
     for name in ["no name", "__consumer_offsets"] {
-        let refused = heartbeat(&mut host, 0, |join| rename_changelog(join, name));
-        assert_eq!(refused, Err(ErrorCode::StreamsInvalidTopology));
+        let rejected = heartbeat(&mut host, 0, |join| rename_changelog(join, name));
+        assert_eq!(rejected, Err(ErrorCode::StreamsInvalidTopology));
     }
 }
 

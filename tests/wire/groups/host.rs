@@ -34,7 +34,7 @@ pub(super) struct Host {
 }
 
 /// The group "billing", with a static member as its leader and one dynamic member.
-fn billing() -> GroupRecord<'static> {
+fn billing_group_record() -> GroupRecord<'static> {
     let members =
         [("m-1", Some("i-1"), &b"one"[..], &b"all"[..]), ("m-2", None, b"other", b"none")];
     let members =
@@ -86,7 +86,7 @@ impl Host {
         image.apply(&delta).unwrap();
         let config = GroupConfig::default().with_offset_metadata_max(4);
         let mut groups = GroupCoordinator::new(config);
-        for record in [billing(), offset("billing"), offset("simple")] {
+        for record in [billing_group_record(), offset("billing"), offset("simple")] {
             let (mut key, mut value) = (Vec::new(), Vec::new());
             record.encode_key(&mut key).unwrap();
             record.encode_value(&mut value).unwrap();
@@ -108,7 +108,7 @@ impl Host {
         call(&mut self.groups, &mut env);
     }
 
-    /// Calls the coordinator, and advances the clock until it responds.
+    /// Calls the coordinator, and advances the clock until the coordinator responds.
     pub(super) fn call_and_wait(
         &mut self,
         call: impl FnOnce(&mut GroupCoordinator, RequestId, &mut GroupEnv<'_>),

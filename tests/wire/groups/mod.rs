@@ -1,9 +1,9 @@
 //! Group requests and responses, compared with the bytes that Apache Kafka 4.4.0 encodes.
 //!
 //! `kafka.txt` has three lines for each API at each version: a request, the response of the
-//! coordinator whose state [`Host::new`] sets up, and the response of a broker that does not
-//! coordinate the group. Each line has its kind, the API key, the version, and the bytes from the
-//! header on. `Groups.java` writes the file; run it as `../altered/README.md` describes.
+//! coordinator whose state [`Host::new`] sets up, and the `NOT_COORDINATOR` response. Each line has
+//! its kind (`request`, `response` or `rejected`), the API key, the version, and the message in hex,
+//! header included. `Groups.java` writes the file; run it as `../altered/README.md` describes.
 
 mod host;
 mod offsets;
@@ -17,16 +17,16 @@ use kafka_protocol::messages::{MetadataRequest, RequestKind, ResponseKind};
 use crate::kafka_bytes::{self, encoded, messages};
 use host::Host;
 
-const KAFKA: &str = include_str!("kafka.txt");
+const KAFKA_VECTORS: &str = include_str!("kafka.txt");
 
 fn kafka_request(key: i16, version: i16) -> RequestKind {
-    kafka_bytes::request(KAFKA, key, version)
+    kafka_bytes::request(KAFKA_VECTORS, key, version)
 }
 
 #[test]
 fn responses_equal_kafkas() {
     let mut versions: Vec<(i16, i16)> = Vec::new();
-    for (key, version, bytes) in messages(KAFKA, "response") {
+    for (key, version, bytes) in messages(KAFKA_VECTORS, "response") {
         let mut host = Host::new();
         if key == 69 {
             // There must be a consumer group to describe.
@@ -45,7 +45,7 @@ fn responses_equal_kafkas() {
 
 #[test]
 fn not_coordinator_responses_equal_kafkas() {
-    for (key, version, bytes) in messages(KAFKA, "refused") {
+    for (key, version, bytes) in messages(KAFKA_VECTORS, "refused") {
         let request = kafka_request(key, version);
         let response = error_response(&request, version, ErrorCode::NotCoordinator).unwrap();
         assert_eq!(encoded(key, version, &response), bytes, "{key} v{version}: {response:?}");

@@ -119,15 +119,15 @@ fn a_request_without_existing_topics_completes_at_once() {
 #[test]
 fn unauthorized_topics_get_the_same_error_whether_or_not_they_exist() {
     let host = Host::new();
-    let refused = ErrorCode::TopicAuthorizationFailed;
+    let rejected = ErrorCode::TopicAuthorizationFailed;
     let may_read = |topic: &str| topic == "orders";
     let pending = PendingCommit::new(commit_request(9), 9, &host.image, may_read).unwrap();
     let response = pending.response(Err(OffsetsError::UnknownMember));
     let codes = [
         ("orders", 9, ErrorCode::UnknownTopicOrPartition),
         ("orders", 0, ErrorCode::UnknownMemberId),
-        ("gone", 0, refused),
-        ("users", 1, refused),
+        ("gone", 0, rejected),
+        ("users", 1, rejected),
     ];
     assert_eq!(codes!(response), expected(&codes));
 
@@ -237,7 +237,11 @@ fn a_failed_verification_is_mapped_to_coordinator_errors() {
     }
 }
 
-fn fetched(host: &mut Host, request: OffsetFetchRequest, version: i16) -> OffsetFetchResponse {
+fn fetch_offsets_from(
+    host: &mut Host,
+    request: OffsetFetchRequest,
+    version: i16,
+) -> OffsetFetchResponse {
     let ResponseKind::OffsetFetch(response) = host.serve(request.into(), version) else { panic!() };
     response
 }
@@ -250,7 +254,7 @@ fn a_recreated_topic_does_not_inherit_committed_offsets() {
     delta.delete_topic(ORDERS).create_topic(id, "orders").add_partition(id, 0, &[1]);
     host.image.apply(&delta).unwrap();
     for version in 1..=7 {
-        let response = fetched(&mut host, fetch_request(version), version);
+        let response = fetch_offsets_from(&mut host, fetch_request(version), version);
         assert_eq!(response.topics[0].partitions[0].committed_offset, -1, "v{version}");
     }
 }
@@ -260,14 +264,14 @@ fn null_topics_fetch_all_offsets_and_version_10_omits_deleted_topics() {
     let mut host = Host::new();
     for version in 2..=7 {
         let request = fetch_request(version).with_topics(None);
-        let response = fetched(&mut host, request, version);
+        let response = fetch_offsets_from(&mut host, request, version);
         assert_eq!(response.topics.len(), 1, "v{version}");
     }
     host.image.apply(ImageDelta::new(2).delete_topic(ORDERS)).unwrap();
     // All offsets of the group "simple" are requested. Versions that use topic names include the
     // offset of a deleted topic.
     for (version, count) in [(8, 1), (9, 1), (10, 0)] {
-        let response = fetched(&mut host, fetch_request(version), version);
+        let response = fetch_offsets_from(&mut host, fetch_request(version), version);
         assert_eq!(response.groups[1].topics.len(), count, "v{version}");
     }
 }
@@ -301,7 +305,7 @@ fn groups_and_partitions_are_in_a_response_once() {
         .with_group_id(GroupId(StrBytes::from_static_str("billing")))
         .with_topics(Some(vec![topic(), topic()]));
     let request = OffsetFetchRequest::default().with_groups(vec![group.clone(), group]);
-    let response = fetched(&mut Host::new(), request, 9);
+    let response = fetch_offsets_from(&mut Host::new(), request, 9);
     assert_eq!(response.groups.len(), 1);
     let partitions = response.groups[0].topics.iter().flat_map(|topic| &topic.partitions);
     let offsets: Vec<_> = partitions.map(|it| (it.partition_index, it.committed_offset)).collect();

@@ -37,14 +37,14 @@ fn the_rebalance_timeout_defaults_to_the_session_timeout() {
 fn protocol_metadata_and_assignments_are_copied_out_of_the_request() {
     let request = join_request(9);
     let in_request = request.protocols[0].metadata.as_ptr();
-    let kept = with_join_group(&request, 9, CLIENT, |join| join.protocols[0].metadata.clone());
-    assert_eq!(kept, "one");
-    assert_ne!(kept.as_ptr(), in_request);
+    let retained = with_join_group(&request, 9, CLIENT, |join| join.protocols[0].metadata.clone());
+    assert_eq!(retained, "one");
+    assert_ne!(retained.as_ptr(), in_request);
     let RequestKind::SyncGroup(request) = kafka_request(14, 5) else { panic!() };
     let in_request = request.assignments[0].assignment.as_ptr();
-    let kept = with_sync_group(&request, 5, |sync| sync.assignments[0].assignment.clone());
-    assert_eq!(kept, Ok(Bytes::from_static(b"all")));
-    assert_ne!(kept.unwrap().as_ptr(), in_request);
+    let retained = with_sync_group(&request, 5, |sync| sync.assignments[0].assignment.clone());
+    assert_eq!(retained, Ok(Bytes::from_static(b"all")));
+    assert_ne!(retained.unwrap().as_ptr(), in_request);
 }
 
 #[test]
@@ -132,14 +132,17 @@ fn a_regex_is_compiled_unless_it_is_cleared() {
 }
 
 #[test]
-fn a_refused_heartbeat_has_a_message_and_nothing_else() {
+fn a_heartbeat_error_response_has_only_a_code_and_a_message() {
     let response = consumer_heartbeat_response("m-1", Err(ConsumerGroupError::NoMember));
     assert_eq!(response.error_code, ErrorCode::UnknownMemberId.code());
     assert_eq!(response.error_message.as_deref(), Some("the member is not in the group"));
     assert_eq!((response.member_id, response.assignment), (None, None));
     // `UNKNOWN_SERVER_ERROR` has no message.
     let response = consumer_heartbeat_response("m-1", Err(ConsumerGroupError::Failed));
-    assert_eq!((response.error_code, response.error_message), (-1, None));
+    assert_eq!(
+        (response.error_code, response.error_message),
+        (ErrorCode::UnknownServerError.code(), None)
+    );
 }
 
 #[test]
@@ -159,9 +162,9 @@ fn a_group_is_described_once() {
     let named = ["a", "b", "a"].map(|id| GroupId(StrBytes::from_static_str(id)));
     assert_eq!(named_groups(&named), ["a", "b"]);
     let host = Host::new();
-    let nameless = host.groups.describe_consumer_group("", &host.image);
-    let nameless = described_consumer_group("", nameless, &host.image);
-    assert_eq!(nameless.error_code, ErrorCode::InvalidGroupId.code());
+    let empty_id_group = host.groups.describe_consumer_group("", &host.image);
+    let empty_id_group = described_consumer_group("", empty_id_group, &host.image);
+    assert_eq!(empty_id_group.error_code, ErrorCode::InvalidGroupId.code());
 }
 
 #[test]

@@ -1,16 +1,16 @@
 //! A malicious peer: its messages are rejected, with bounded memory.
 
-use super::{bytes, kafka, listener, preamble};
+use super::{from_hex, header_prefix, kafka, listener};
 use bytes::Bytes;
 use kafka_coordination::wire::kraft::{Received, decode_answer, log_batches};
 use kafka_coordination::wire::{MAX_AMPLIFICATION, WireError};
 
 /// The bytes that decoding may allocate in addition to [`MAX_AMPLIFICATION`] per input byte.
-const SLACK: usize = 16 * 1024;
+const FIXED_OVERHEAD_BYTES: usize = 16 * 1024;
 
 fn assert_memory_is_bounded(length: usize, decode: impl FnOnce()) {
     let memory = allocation_counter::measure(decode);
-    let bound = u64::try_from(length * MAX_AMPLIFICATION + SLACK).unwrap();
+    let bound = u64::try_from(length * MAX_AMPLIFICATION + FIXED_OVERHEAD_BYTES).unwrap();
     assert!(memory.bytes_max <= bound, "{memory:?} for {length} bytes");
 }
 
@@ -18,33 +18,33 @@ fn assert_memory_is_bounded(length: usize, decode: impl FnOnce()) {
 fn request_frames() -> impl Iterator<Item = (i16, i16, Bytes)> {
     let requests = [
         kafka::VOTE,
-        kafka::BEGIN,
-        kafka::END,
+        kafka::BEGIN_QUORUM_EPOCH,
+        kafka::END_QUORUM_EPOCH,
         kafka::FETCH,
-        kafka::SNAPSHOT,
-        kafka::ADD,
-        kafka::REMOVE,
-        kafka::UPDATE,
+        kafka::FETCH_SNAPSHOT,
+        kafka::ADD_VOTER,
+        kafka::REMOVE_VOTER,
+        kafka::UPDATE_VOTER,
         kafka::API_VERSIONS,
     ];
-    requests.into_iter().flatten().map(|(version, hex)| (0, *version, bytes(hex)))
+    requests.into_iter().flatten().map(|(version, hex)| (0, *version, from_hex(hex)))
 }
 
 fn response_frames() -> impl Iterator<Item = (i16, i16, Bytes)> {
     let responses = [
         (52, kafka::VOTE_FENCED),
-        (53, kafka::BEGIN_RESPONSE),
-        (54, kafka::END_RESPONSE),
+        (53, kafka::BEGIN_QUORUM_EPOCH_RESPONSE),
+        (54, kafka::END_QUORUM_EPOCH_RESPONSE),
         (1, kafka::FETCH_RESPONSE),
         (1, kafka::FETCH_DIVERGING),
         (59, kafka::SNAPSHOT_CHUNK),
-        (80, kafka::ADD_DUPLICATE),
-        (81, kafka::REMOVE_RESPONSE),
-        (82, kafka::UPDATE_RESPONSE),
+        (80, kafka::ADD_VOTER_DUPLICATE),
+        (81, kafka::REMOVE_VOTER_RESPONSE),
+        (82, kafka::UPDATE_VOTER_RESPONSE),
         (18, kafka::API_VERSIONS_RESPONSE),
     ];
     responses.into_iter().flat_map(|(api_key, versions)| {
-        versions.iter().map(move |(version, hex)| (api_key, *version, bytes(hex)))
+        versions.iter().map(move |(version, hex)| (api_key, *version, from_hex(hex)))
     })
 }
 
@@ -59,22 +59,26 @@ fn truncated_messages_are_rejected_and_trailing_bytes_are_ignored() {
         assert_eq!(Received::decode(longer.into()), Ok(expected), "version {version}");
     }
     for (api_key, version, response) in response_frames() {
-        let sent = preamble(api_key, version);
+        let request_prefix = header_prefix(api_key, version);
         for end in 0..response.len() {
-            let cut = decode_answer(sent, response.slice(..end), &listener());
+            let truncated = decode_answer(request_prefix, response.slice(..end), &listener());
             // If an ApiVersions response does not decode at the request's version, Kafka decodes it
             // as version 0.
-            let is_read_at_0 =
+            let decodes_as_version_0 =
                 api_key == 18 && (1..=2).contains(&version) && end >= response.len() - 4;
             assert_eq!(
-                cut.is_ok(),
-                is_read_at_0,
-                "api {api_key} version {version}, {end}: {cut:?}"
+                truncated.is_ok(),
+                decodes_as_version_0,
+                "api {api_key} version {version}, {end}: {truncated:?}"
             );
         }
         let longer = [&response[..], &[0]].concat();
-        let expected = decode_answer(sent, response, &listener()).unwrap();
-        assert_eq!(decode_answer(sent, longer.into(), &listener()), Ok(expected), "api {api_key}");
+        let expected = decode_answer(request_prefix, response, &listener()).unwrap();
+        assert_eq!(
+            decode_answer(request_prefix, longer.into(), &listener()),
+            Ok(expected),
+            "api {api_key}"
+        );
     }
 }
 
@@ -95,14 +99,14 @@ fn corruption_at_any_byte_stays_within_the_memory_bound() {
         }
     }
     for (api_key, version, response) in response_frames() {
-        let sent = preamble(api_key, version);
+        let request_prefix = header_prefix(api_key, version);
         for at in 4..response.len() {
             for byte in [0, 1, 0x7f, 0x80, 0xff] {
                 let mut response = response.to_vec();
                 response[at] = byte;
                 let response = Bytes::from(response);
                 assert_memory_is_bounded(response.len(), || {
-                    drop(decode_answer(sent, response, &listener()));
+                    drop(decode_answer(request_prefix, response, &listener()));
                 });
             }
         }
@@ -113,11 +117,11 @@ fn corruption_at_any_byte_stays_within_the_memory_bound() {
 #[test]
 fn an_oversized_count_is_rejected_before_any_allocation() {
     // Error 0, no topics; one tagged field: 2147483647 node endpoints.
-    let response = bytes("00000007000000010100058080808008");
-    let (sent, listener) = (preamble(52, 1), listener());
+    let response = from_hex("00000007000000010100058080808008");
+    let (request_prefix, listener) = (header_prefix(52, 1), listener());
     let mut error = None;
     let memory = allocation_counter::measure(|| {
-        error = decode_answer(sent, response, &listener).err();
+        error = decode_answer(request_prefix, response, &listener).err();
     });
     assert!(
         matches!(error, Some(WireError::CountTooLarge { field: "node_endpoints", .. })),
@@ -130,14 +134,14 @@ fn an_oversized_count_is_rejected_before_any_allocation() {
 fn many_small_batches_stay_within_the_memory_bound() {
     // A data batch without records, as compaction leaves when it removes all of a batch's records.
     let empty = {
-        let mut batch = bytes(kafka::VALUES)[..61].to_vec();
+        let mut batch = from_hex(kafka::DATA_BATCH)[..61].to_vec();
         batch[8..12].copy_from_slice(&49i32.to_be_bytes());
         batch[57..61].copy_from_slice(&0i32.to_be_bytes());
         let checksum = crc32c::crc32c(&batch[21..]);
         batch[17..21].copy_from_slice(&checksum.to_be_bytes());
         batch
     };
-    for batch in [empty, bytes(kafka::CONTROL).to_vec()] {
+    for batch in [empty, from_hex(kafka::CONTROL_BATCH).to_vec()] {
         let records = Bytes::from(batch.repeat(500));
         assert_memory_is_bounded(records.len(), || {
             assert_eq!(log_batches(&records).unwrap().len(), 500);

@@ -4,11 +4,11 @@ mod api_versions;
 mod kafka;
 mod log;
 mod malformed;
-mod received;
-mod replies;
-mod responses;
+mod request_decoding;
+mod request_encoding;
+mod response_decoding;
+mod response_encoding;
 mod round_trips;
-mod sent;
 
 use bytes::Bytes;
 use kafka_coordination::ErrorCode;
@@ -19,13 +19,13 @@ use kafka_protocol::messages::{ApiKey, RequestHeader, RequestKind};
 use kafka_protocol::protocol::Decodable;
 
 /// Replica 1 with its directory id.
-const A: ReplicaKey = ReplicaKey::from_wire(1, 0x7000_0000_0000_0000_0000_0000_0000_0001);
+const REPLICA_1: ReplicaKey = ReplicaKey::from_wire(1, 0x7000_0000_0000_0000_0000_0000_0000_0001);
 /// Replica 2 with its directory id.
-const B: ReplicaKey = ReplicaKey::from_wire(2, 0x0123_4567_89ab_cdef_fedc_ba98_7654_3210);
+const REPLICA_2: ReplicaKey = ReplicaKey::from_wire(2, 0x0123_4567_89ab_cdef_fedc_ba98_7654_3210);
 
 const CORRELATION_ID: i32 = 7;
 
-fn bytes(hex: &str) -> Bytes {
+fn from_hex(hex: &str) -> Bytes {
     let digit = |at: usize| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
     (0..hex.len()).step_by(2).map(digit).collect::<Vec<_>>().into()
 }
@@ -38,9 +38,8 @@ fn endpoints() -> Endpoints {
     Endpoints::new([Endpoint::new("CONTROLLER", "a", 9_093), Endpoint::new("OTHER", "b", u16::MAX)])
 }
 
-/// Returns the fixed prefix of a request header with this API key and version, as in Kafka's
-/// requests.
-fn preamble(api_key: i16, version: i16) -> Preamble {
+/// Returns the fixed-size prefix of a request header: API key, API version and correlation id.
+fn header_prefix(api_key: i16, version: i16) -> Preamble {
     let start = [&api_key.to_be_bytes()[..], &version.to_be_bytes(), &CORRELATION_ID.to_be_bytes()]
         .concat();
     Preamble::read(&start).unwrap()
@@ -62,15 +61,15 @@ fn response_with<T>(
 }
 
 /// Decodes Kafka's request of this API and version.
-pub(crate) fn filled(key: ApiKey, version: i16) -> RequestKind {
+pub(crate) fn sample_request(key: ApiKey, version: i16) -> RequestKind {
     let requests = match key {
         ApiKey::Vote => kafka::VOTE,
-        ApiKey::BeginQuorumEpoch => kafka::BEGIN,
-        ApiKey::EndQuorumEpoch => kafka::END,
-        _ => kafka::SNAPSHOT,
+        ApiKey::BeginQuorumEpoch => kafka::BEGIN_QUORUM_EPOCH,
+        ApiKey::EndQuorumEpoch => kafka::END_QUORUM_EPOCH,
+        _ => kafka::FETCH_SNAPSHOT,
     };
     let (_, hex) = requests.iter().find(|(written, _)| *written == version).unwrap();
-    let mut bytes = bytes(hex);
+    let mut bytes = from_hex(hex);
     RequestHeader::decode(&mut bytes, key.request_header_version(version)).unwrap();
     RequestKind::decode(key, &mut bytes, version).unwrap()
 }

@@ -171,16 +171,17 @@ fn response_with<T: core::fmt::Debug>(
     })
 }
 
-/// A reply and the response that it decodes to, at the latest version.
+/// Generates an API key, a response to encode (`Reply`), and the `Response` that it decodes to at
+/// the latest version.
 fn reply() -> impl Strategy<Value = (i16, Reply, Response)> {
-    let end = || {
+    let optional_log_end = || {
         option::of(
             (0..=i64::MAX, 0..=i32::MAX)
                 .prop_map(|(offset, epoch)| OffsetAndEpoch::new(offset, epoch)),
         )
     };
-    let fetched = (option::of(0..=i64::MAX), any::<i64>(), end(), end());
-    let part = (log_end(), any::<i64>(), any::<i64>());
+    let fetched = (option::of(0..=i64::MAX), any::<i64>(), optional_log_end(), optional_log_end());
+    let chunk = (log_end(), any::<i64>(), any::<i64>());
     prop_oneof![
         response_with(any::<bool>()).prop_map(|it| (
             52,
@@ -195,7 +196,7 @@ fn reply() -> impl Strategy<Value = (i16, Reply, Response)> {
         }),
         response_with(fetched).prop_map(|it| {
             let reply =
-                map(it.clone(), |(high_watermark, log_start_offset, diverging, snapshot)| {
+                map_body(it.clone(), |(high_watermark, log_start_offset, diverging, snapshot)| {
                     let records = None;
                     FetchedRecords {
                         high_watermark,
@@ -205,24 +206,31 @@ fn reply() -> impl Strategy<Value = (i16, Reply, Response)> {
                         records,
                     }
                 });
-            let response = map(it, |(high_watermark, log_start_offset, diverging, snapshot)| {
-                let records = Vec::new();
-                FetchedRecords { high_watermark, log_start_offset, diverging, snapshot, records }
-            });
+            let response =
+                map_body(it, |(high_watermark, log_start_offset, diverging, snapshot)| {
+                    let records = Vec::new();
+                    FetchedRecords {
+                        high_watermark,
+                        log_start_offset,
+                        diverging,
+                        snapshot,
+                        records,
+                    }
+                });
             (1, Reply::Fetch(reply), Response::Fetch(response))
         }),
-        response_with(part).prop_map(|it| {
-            let reply = map(it.clone(), |(snapshot, size, position)| FetchedSnapshot {
+        response_with(chunk).prop_map(|it| {
+            let reply = map_body(it.clone(), |(snapshot, size, position)| FetchedSnapshot {
                 snapshot,
                 size,
                 position,
                 bytes: None,
             });
-            let mut response = map(it, |(snapshot, size, position)| FetchedSnapshot {
+            let mut response = map_body(it, |(snapshot, size, position)| FetchedSnapshot {
                 snapshot,
                 size,
                 position,
-                bytes: Bytes::from_static(b"part"),
+                bytes: Bytes::from_static(b"chunk"),
             });
             // A failed response has no snapshot fields.
             for failed in response.partition.iter_mut().filter(|it| !it.error.is_none()) {
@@ -235,7 +243,7 @@ fn reply() -> impl Strategy<Value = (i16, Reply, Response)> {
     ]
 }
 
-fn map<T, U>(response: Answer<T>, body: impl FnOnce(T) -> U) -> Answer<U> {
+fn map_body<T, U>(response: Answer<T>, body: impl FnOnce(T) -> U) -> Answer<U> {
     let Answer { error, partition, nodes } = response;
     let partition = partition.map(|it| {
         let PartitionAnswer { error, leader_id, epoch, body: old } = it;
@@ -249,9 +257,9 @@ proptest! {
     fn requests_round_trip(request in request(), version in 0..=5i16) {
         let peer = peer(version);
         match encode_request(&request, &SENDER, &peer, CORRELATION_ID) {
-            Ok((sent, bytes)) => {
+            Ok((request_prefix, bytes)) => {
                 let received = Received::decode(bytes).unwrap();
-                prop_assert_eq!(request_of(&received), without_missing_fields(request, sent.api_version));
+                prop_assert_eq!(request_of(&received), without_missing_fields(request, request_prefix.api_version));
             }
             Err(error) => {
                 prop_assert_eq!(error.code(), ErrorCode::UnsupportedVersion);
@@ -265,10 +273,10 @@ proptest! {
     #[test]
     fn responses_round_trip((api_key, reply, response) in reply()) {
         let version = peer(5).version(api_key).unwrap();
-        let sent = super::preamble(api_key, version);
-        let reply_to = kafka_coordination::wire::kraft::ReplyTo::new(sent);
-        let payload = if api_key == 59 { &b"part"[..] } else { b"" };
+        let request_prefix = super::header_prefix(api_key, version);
+        let reply_to = kafka_coordination::wire::kraft::ReplyTo::new(request_prefix);
+        let payload = if api_key == 59 { &b"chunk"[..] } else { b"" };
         let bytes = reply_to.encode_reply(&reply, Bytes::from_static(payload)).unwrap();
-        prop_assert_eq!(decode_answer(sent, bytes, &listener()), Ok(response));
+        prop_assert_eq!(decode_answer(request_prefix, bytes, &listener()), Ok(response));
     }
 }

@@ -1,9 +1,10 @@
 //! Streams group requests and responses, compared with the bytes that Apache Kafka 4.4.0 encodes.
 //!
-//! Each line of `kafka.txt` has a kind, the API key, the version and bytes. A `request` is followed
-//! by `altered`: for each byte of its body and each of [`ALTERATIONS`], the CRC-32C of the body as
-//! Kafka re-encodes it without unknown tagged fields, or 0 if Kafka rejects it. `Streams.java`
-//! writes the file; run it as `../altered/README.md` describes.
+//! Each line of `kafka.txt` has a kind, the API key, the version and bytes. The kind `rejected` is a
+//! `NOT_COORDINATOR` response. A `request` line is followed by an `altered` line: for each byte of
+//! the body, replaced by each of [`REPLACEMENT_BYTES`], the CRC-32C of the body as Kafka re-encodes
+//! it without unknown tagged fields, or 0 if Kafka rejects it. `Streams.java` writes the file; run
+//! it as `../altered/README.md` describes.
 
 use bytes::{Bytes, BytesMut};
 use kafka_coordination::group::streams::{
@@ -24,26 +25,26 @@ use kafka_protocol::messages::RequestHeader;
 
 use crate::kafka_bytes::messages;
 
-const KAFKA: &str = include_str!("kafka.txt");
-const ALTERATIONS: [u8; 7] = [0, 1, 2, 0x7f, 0x80, 0xed, 0xff];
+const KAFKA_VECTORS: &str = include_str!("kafka.txt");
+const REPLACEMENT_BYTES: [u8; 7] = [0, 1, 2, 0x7f, 0x80, 0xed, 0xff];
 /// The length of the header of Kafka's requests.
-const HEADER: usize = 17;
+const HEADER_LENGTH: usize = 17;
 
 /// Kafka's messages of this kind, API and version.
-pub(crate) fn kafka(kind: &str, api: StreamsApi, version: i16) -> Vec<Bytes> {
-    let messages = messages(KAFKA, kind).filter(|it| (it.0, it.1) == (api as i16, version));
+pub(crate) fn kafka_messages(kind: &str, api: StreamsApi, version: i16) -> Vec<Bytes> {
+    let messages = messages(KAFKA_VECTORS, kind).filter(|it| (it.0, it.1) == (api as i16, version));
     messages.map(|(.., bytes)| bytes).collect()
 }
 
 /// Kafka's request at this index, decoded.
 pub(crate) fn request(api: StreamsApi, version: i16, index: usize) -> StreamsRequest {
-    decode(&kafka("request", api, version)[index]).unwrap().1
+    decode(&kafka_messages("request", api, version)[index]).unwrap().1
 }
 
 /// The bytes of a response to Kafka's request.
 pub(crate) fn encoded(api: StreamsApi, version: i16, response: &StreamsResponse) -> Bytes {
     let mut out = BytesMut::new();
-    let request = Preamble::read(&kafka("request", api, version)[0]).unwrap();
+    let request = Preamble::read(&kafka_messages("request", api, version)[0]).unwrap();
     encode_response(request, response, &mut out).unwrap();
     out.freeze()
 }
@@ -69,30 +70,38 @@ fn apis() -> impl Iterator<Item = (StreamsApi, i16)> {
 
 #[test]
 fn requests_and_error_responses_equal_kafkas_at_every_version() {
-    let of_kafka: Vec<_> = messages(KAFKA, "refused").map(|it| (it.0, it.1)).collect();
-    assert_eq!(of_kafka, apis().map(|(api, version)| (api as i16, version)).collect::<Vec<_>>());
+    let kafka_versions: Vec<_> =
+        messages(KAFKA_VECTORS, "refused").map(|it| (it.0, it.1)).collect();
+    assert_eq!(
+        kafka_versions,
+        apis().map(|(api, version)| (api as i16, version)).collect::<Vec<_>>()
+    );
     for (api, version) in apis() {
-        for bytes in kafka("request", api, version) {
+        for bytes in kafka_messages("request", api, version) {
             let (header, request) = decode(&bytes).unwrap();
             assert_eq!(encode(&header, &request), bytes, "{api:?} v{version}");
-            let refused = request.error_response(ErrorCode::NotCoordinator);
-            assert_eq!([encoded(api, version, &refused)], *kafka("refused", api, version));
+            let rejected = request.error_response(ErrorCode::NotCoordinator);
+            assert_eq!(
+                [encoded(api, version, &rejected)],
+                *kafka_messages("refused", api, version)
+            );
         }
     }
 }
 
 #[test]
-fn an_altered_request_is_refused_or_read_as_in_kafka() {
-    let pairs = messages(KAFKA, "request").zip(messages(KAFKA, "altered"));
+fn an_altered_request_is_rejected_or_decoded_as_in_kafka() {
+    let pairs = messages(KAFKA_VECTORS, "request").zip(messages(KAFKA_VECTORS, "altered"));
     for ((key, version, bytes), (.., checksums)) in pairs {
         let mut expected = checksums.chunks(4).map(|it| u32::from_be_bytes(it.try_into().unwrap()));
-        for offset in HEADER..bytes.len() {
-            assert!(decode(&bytes[..offset]).is_err(), "{key} v{version} cut at {offset}");
-            for value in ALTERATIONS {
+        for offset in HEADER_LENGTH..bytes.len() {
+            assert!(decode(&bytes[..offset]).is_err(), "{key} v{version} truncated at {offset}");
+            for value in REPLACEMENT_BYTES {
                 let mut altered = bytes.to_vec();
                 altered[offset] = value;
                 let read = decode(&altered).map(|(header, request)| encode(&header, &request));
-                let checksum = read.as_ref().map_or(0, |read| crc32c::crc32c(&read[HEADER..]));
+                let checksum =
+                    read.as_ref().map_or(0, |read| crc32c::crc32c(&read[HEADER_LENGTH..]));
                 assert_eq!(Some(checksum), expected.next(), "{key} v{version} {offset}:{value}");
             }
         }
@@ -160,7 +169,7 @@ fn the_fields_of_a_heartbeat_reach_the_coordinator() {
 }
 
 #[test]
-fn a_pushed_description_has_its_nodes_and_can_be_stored() {
+fn a_topology_description_is_decoded_and_round_trips_through_bytes() {
     let api = StreamsApi::TopologyDescriptionUpdate;
     let StreamsRequest::TopologyDescriptionUpdate(push) = request(api, 0, 0) else { panic!() };
     assert_eq!((&*push.group_id, &*push.member_id, push.topology_epoch), ("words", "m", 4));
@@ -208,7 +217,10 @@ fn responses_equal_kafkas() {
         [(StreamsApi::Heartbeat, heartbeat), (StreamsApi::TopologyDescriptionUpdate, failed)]
     {
         for version in api.versions() {
-            assert_eq!([encoded(api, version, &response)], *kafka("response", api, version));
+            assert_eq!(
+                [encoded(api, version, &response)],
+                *kafka_messages("response", api, version)
+            );
         }
     }
 }
@@ -225,9 +237,12 @@ fn an_error_message_is_truncated_to_the_maximum_string_length() {
 
 #[test]
 fn large_array_counts_stay_within_the_memory_bound() {
-    let frame = &kafka("request", StreamsApi::Describe, 1)[0];
-    let claimed = [&frame[..HEADER], b"\xff\xff\xff\xff\x07\x01\x01\0"].concat();
-    assert!(matches!(decode(&claimed), Err(WireError::CountTooLarge { field: "group_ids", .. })));
+    let frame = &kafka_messages("request", StreamsApi::Describe, 1)[0];
+    let huge_count = [&frame[..HEADER_LENGTH], b"\xff\xff\xff\xff\x07\x01\x01\0"].concat();
+    assert!(matches!(
+        decode(&huge_count),
+        Err(WireError::CountTooLarge { field: "group_ids", .. })
+    ));
 
     // The elements that are smallest on the wire, with a count just above a power of two.
     let mut describe = DescribeRequest::default();
@@ -236,7 +251,8 @@ fn large_array_counts_stay_within_the_memory_bound() {
     assert!(decode(&bytes).is_ok());
     assert_eq!(request_elements(&bytes), Ok(16_385));
 
-    let (header, mut join) = decode(&kafka("request", StreamsApi::Heartbeat, 1)[0]).unwrap();
+    let (header, mut join) =
+        decode(&kafka_messages("request", StreamsApi::Heartbeat, 1)[0]).unwrap();
     let StreamsRequest::Heartbeat(heartbeat) = &mut join else { panic!() };
     let subtopology = Subtopology { source_topics: vec![String::new()], ..<_>::default() };
     heartbeat.topology =
@@ -245,8 +261,8 @@ fn large_array_counts_stay_within_the_memory_bound() {
 }
 
 #[test]
-fn other_apis_and_versions_are_refused() {
-    let mut frame = kafka("request", StreamsApi::Heartbeat, 1)[0].to_vec();
+fn other_apis_and_versions_are_rejected() {
+    let mut frame = kafka_messages("request", StreamsApi::Heartbeat, 1)[0].to_vec();
     let response = StreamsResponse::Describe(Vec::new());
     let encoded = encode_response(Preamble::read(&frame).unwrap(), &response, &mut BytesMut::new());
     assert_eq!(encoded, Err(WireError::UnsupportedApi { api_key: 88 }));

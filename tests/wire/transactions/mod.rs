@@ -1,7 +1,7 @@
 //! Transaction requests and responses, compared with the bytes that Apache Kafka 4.4.0 encodes.
 //!
 //! `kafka.txt` has a request and a response of each API at each version: the kind, API key,
-//! version, and the bytes from the header on. `Transactions.java` writes the file; run it as
+//! version, and the message in hex, header included. `Transactions.java` writes the file; run it as
 //! `../altered/README.md` describes.
 
 use bytes::BytesMut;
@@ -31,16 +31,16 @@ use kafka_protocol::protocol::StrBytes;
 
 use crate::kafka_bytes::{self, encoded, messages};
 
-const KAFKA: &str = include_str!("kafka.txt");
+const KAFKA_VECTORS: &str = include_str!("kafka.txt");
 
-const ID: &str = "payments-0";
+const TRANSACTIONAL_ID: &str = "payments-0";
 const PRODUCER: ProducerKey = ProducerKey::new(4_000, 5);
-const OTHER: ProducerKey = ProducerKey::new(4_001, 5);
+const OTHER_PRODUCER: ProducerKey = ProducerKey::new(4_001, 5);
 /// The producer id and epoch after the next `EndTxn`.
-const NEXT: ProducerKey = ProducerKey::new(4_000, 6);
+const BUMPED_PRODUCER: ProducerKey = ProducerKey::new(4_000, 6);
 
 fn kafka_request(key: i16, version: i16) -> RequestKind {
-    kafka_bytes::request(KAFKA, key, version)
+    kafka_bytes::request(KAFKA_VECTORS, key, version)
 }
 
 fn orders() -> TopicName {
@@ -62,7 +62,7 @@ fn pending_markers(
     entry.values.client_version = version;
     entry.partitions = partitions.iter().map(|&it| TopicPartition::new("orders", it)).collect();
     let (mut key, mut value) = (Vec::new(), Vec::new());
-    encode_transaction_key(ID, &mut key);
+    encode_transaction_key(TRANSACTIONAL_ID, &mut key);
     let change = EntryChange { values: entry.values, partitions: PartitionChange::Keep };
     encode_transaction_value(&entry, &change, TransactionVersion::V2, &mut value);
 
@@ -92,7 +92,8 @@ fn batch() -> MarkerBatch<&'static str> {
     {
         batch.push("one", mark, marker, partition);
     }
-    for (mark, marker, partition) in pending_markers(OTHER, abort, TransactionVersion::V0, 9, &[1])
+    for (mark, marker, partition) in
+        pending_markers(OTHER_PRODUCER, abort, TransactionVersion::V0, 9, &[1])
     {
         batch.push("other", mark, marker, partition);
     }
@@ -104,7 +105,7 @@ fn client_requests_decode_to_what_kafka_has_written() {
     for version in 0..=5 {
         let RequestKind::InitProducerId(request) = kafka_request(22, version) else { panic!() };
         let init = InitProducerId {
-            transactional_id: ID,
+            transactional_id: TRANSACTIONAL_ID,
             timeout_ms: 60_000,
             enable_two_phase_commit: false,
             keep_prepared: false,
@@ -116,7 +117,7 @@ fn client_requests_decode_to_what_kafka_has_written() {
         let client_version =
             if version >= 5 { TransactionVersion::V2 } else { TransactionVersion::V0 };
         let end = EndTransaction {
-            transactional_id: ID,
+            transactional_id: TRANSACTIONAL_ID,
             producer: PRODUCER,
             commit: true,
             client_version,
@@ -131,7 +132,7 @@ fn client_requests_decode_to_what_kafka_has_written() {
             let partitions = &[TopicPartitions { topic, partitions: &[9] }];
             let client_version = TransactionVersion::V0;
             let expected = AddPartitions {
-                transactional_id: ID,
+                transactional_id: TRANSACTIONAL_ID,
                 producer: PRODUCER,
                 partitions,
                 client_version,
@@ -159,7 +160,7 @@ fn init_producer_id_needs_both_producer_id_and_epoch_or_neither() {
 }
 
 /// Returns the topic names of a transaction, on a broker where every partition exists.
-fn checked(added: &AddedPartitions<'_>) -> Vec<TopicName> {
+fn checked_topic_names(added: &AddedPartitions<'_>) -> Vec<TopicName> {
     added.check(|topic, _| Ok(TopicName::from(topic))).unwrap()
 }
 
@@ -171,17 +172,17 @@ fn add_partitions_to_txn_is_batched_from_version_4() {
         let is_batched = version >= 4;
         let client_version =
             if is_batched { TransactionVersion::V2 } else { TransactionVersion::V0 };
-        let mut expected = vec![(ID, PRODUCER, false, vec![0, 1])];
-        expected.extend(is_batched.then(|| ("payments-1", OTHER, true, vec![1])));
+        let mut expected = vec![(TRANSACTIONAL_ID, PRODUCER, false, vec![0, 1])];
+        expected.extend(is_batched.then(|| ("payments-1", OTHER_PRODUCER, true, vec![1])));
         let added = added_partitions(&request, version);
         assert_eq!(added.len(), expected.len(), "v{version}");
-        for (added, (id, producer, verify_only, numbers)) in added.zip(expected) {
-            let names = checked(&added);
+        for (added, (id, producer, verify_only, partition_indexes)) in added.zip(expected) {
+            let names = checked_topic_names(&added);
             let partitions = added.partitions(&names);
             let expected = AddPartitions {
                 transactional_id: id,
                 producer,
-                partitions: &[TopicPartitions { topic: &orders, partitions: &numbers }],
+                partitions: &[TopicPartitions { topic: &orders, partitions: &partition_indexes }],
                 client_version,
             };
             assert_eq!(added.request(&partitions), expected);
@@ -204,7 +205,7 @@ fn no_partition_is_added_if_one_is_unknown() {
 #[test]
 fn inter_broker_requests_equal_kafkas() {
     let mut count = 0;
-    for (key, version, bytes) in messages(KAFKA, "request") {
+    for (key, version, bytes) in messages(KAFKA_VECTORS, "request") {
         let orders = orders();
         let request = match key {
             24 if version >= 4 => {
@@ -218,8 +219,8 @@ fn inter_broker_requests_equal_kafkas() {
                 let one = [TopicPartitions { topic: &orders, partitions: &[0, 1] }];
                 let other = [TopicPartitions { topic: &orders, partitions: &[1] }];
                 RequestKind::AddPartitionsToTxn(add_partitions_request([
-                    (add(ID, PRODUCER, &one), false),
-                    (add("payments-1", OTHER, &other), true),
+                    (add(TRANSACTIONAL_ID, PRODUCER, &one), false),
+                    (add("payments-1", OTHER_PRODUCER, &other), true),
                 ]))
             }
             27 => RequestKind::WriteTxnMarkers(batch().request()),
@@ -242,9 +243,11 @@ fn inter_broker_requests_equal_kafkas() {
 #[test]
 fn responses_equal_kafkas() {
     let concurrent = Err(ErrorCode::ConcurrentTransactions);
-    for (key, version, bytes) in messages(KAFKA, "response") {
+    for (key, version, bytes) in messages(KAFKA_VECTORS, "response") {
         let response = match kafka_request(key, version) {
-            RequestKind::InitProducerId(_) => init_producer_id_response(Ok(NEXT), version).into(),
+            RequestKind::InitProducerId(_) => {
+                init_producer_id_response(Ok(BUMPED_PRODUCER), version).into()
+            }
             RequestKind::AddPartitionsToTxn(request) => {
                 let mut reply = AddPartitionsReply::new(&request, version);
                 if version < 4 {
@@ -263,7 +266,8 @@ fn responses_equal_kafkas() {
                 add_offsets_response(Err(ErrorCode::NotCoordinator), version).into()
             }
             RequestKind::EndTxn(_) => {
-                end_transaction_response(Ok((version >= 5).then_some(NEXT)), version).into()
+                end_transaction_response(Ok((version >= 5).then_some(BUMPED_PRODUCER)), version)
+                    .into()
             }
             RequestKind::WriteTxnMarkers(_) => markers_response([
                 (4_001, "orders", 1, Ok(())),
@@ -277,7 +281,7 @@ fn responses_equal_kafkas() {
                 entry.values.started = Timestamp::from_millis(1_000);
                 entry.partitions = [0, 1].map(|it| TopicPartition::new("orders", it)).into();
                 let states = request.transactional_ids.iter().map(|id| {
-                    let is_known = id.as_str() == ID;
+                    let is_known = id.as_str() == TRANSACTIONAL_ID;
                     let entry = is_known.then_some(&entry);
                     transaction_state(id, entry.ok_or(ErrorCode::TransactionalIdNotFound))
                 });
@@ -286,7 +290,7 @@ fn responses_equal_kafkas() {
             }
             RequestKind::ListTransactions(request) => {
                 let filters = ListFilters::new(&request);
-                filters.response([(ID, PRODUCER, TransactionState::Ongoing)]).into()
+                filters.response([(TRANSACTIONAL_ID, PRODUCER, TransactionState::Ongoing)]).into()
             }
             RequestKind::AllocateProducerIds(_) => {
                 allocate_producer_ids_response(Ok(ProducerIdBlock::new(5_000, 1_000).unwrap()))
@@ -342,7 +346,8 @@ fn list_transactions_has_the_filters_of_its_version() {
 }
 
 fn kafka_response(key: i16, version: i16) -> ResponseKind {
-    let found = messages(KAFKA, "response").find(|it| (it.0, it.1) == (key, version)).unwrap();
+    let found =
+        messages(KAFKA_VECTORS, "response").find(|it| (it.0, it.1) == (key, version)).unwrap();
     decode_response(found.2, key, version).unwrap().1
 }
 
@@ -354,13 +359,13 @@ fn a_partition_leader_decodes_the_results_of_add_partitions_to_txn() {
         };
         let results: Vec<_> = add_partitions_results(&response).unwrap().collect();
         let expected = [
-            (ID, "orders", 0, ErrorCode::None),
-            (ID, "orders", 1, ErrorCode::None),
+            (TRANSACTIONAL_ID, "orders", 0, ErrorCode::None),
+            (TRANSACTIONAL_ID, "orders", 1, ErrorCode::None),
             ("payments-1", "orders", 1, ErrorCode::TransactionAbortable),
         ];
         assert_eq!(results, expected);
-        let refused = response.with_error_code(ErrorCode::ClusterAuthorizationFailed.code());
-        let error = add_partitions_results(&refused).err();
+        let rejected = response.with_error_code(ErrorCode::ClusterAuthorizationFailed.code());
+        let error = add_partitions_results(&rejected).err();
         assert_eq!(error, Some(ErrorCode::ClusterAuthorizationFailed));
     }
 }
@@ -375,7 +380,10 @@ fn a_partition_leader_decodes_the_markers_of_write_txn_markers() {
         assert_eq!(indexes, [("orders", 0), ("orders", 1), ("orders", 1)]);
         let (commit, abort) = (found[0].0, found[2].0);
         assert_eq!((commit.producer, commit.commit, commit.coordinator_epoch), (PRODUCER, true, 3));
-        assert_eq!((abort.producer, abort.commit, abort.coordinator_epoch), (OTHER, false, 9));
+        assert_eq!(
+            (abort.producer, abort.commit, abort.coordinator_epoch),
+            (OTHER_PRODUCER, false, 9)
+        );
         assert_eq!(commit.transaction_version.level(), if version == 2 { 2 } else { 0 });
     }
 }
@@ -396,9 +404,9 @@ fn each_marker_gets_the_results_of_its_own_partitions() {
     let responded = MarkOutcome::Answered;
     let ResponseKind::WriteTxnMarkers(response) = kafka_response(27, 2) else { panic!() };
     // Kafka's response leaves out orders-1 of the first producer.
-    let (moved, missing) = (ErrorCode::NotLeaderOrFollower, ErrorCode::UnknownServerError);
+    let (not_leader, missing) = (ErrorCode::NotLeaderOrFollower, ErrorCode::UnknownServerError);
     let expected = [
-        ("one", vec![(0, responded(moved)), (1, responded(missing))]),
+        ("one", vec![(0, responded(not_leader)), (1, responded(missing))]),
         ("other", vec![(1, responded(ErrorCode::None))]),
     ];
     assert_eq!(outcomes(&batch(), Some(&response)), expected);
@@ -421,13 +429,15 @@ fn each_marker_gets_the_results_of_its_own_partitions() {
         }
     }
     let response =
-        markers_response([(4_000, "orders", 0, Ok(())), (4_000, "orders", 1, Err(moved))]);
-    let expected =
-        [("one", vec![(0, responded(ErrorCode::None))]), ("other", vec![(1, responded(moved))])];
+        markers_response([(4_000, "orders", 0, Ok(())), (4_000, "orders", 1, Err(not_leader))]);
+    let expected = [
+        ("one", vec![(0, responded(ErrorCode::None))]),
+        ("other", vec![(1, responded(not_leader))]),
+    ];
     assert_eq!(outcomes(&batch, Some(&response)), expected);
 
     // With two results for one producer and partition, it is unknown which belongs to this marker.
-    for results in [[Ok(()), Err(moved)], [Err(moved), Ok(())]] {
+    for results in [[Ok(()), Err(not_leader)], [Err(not_leader), Ok(())]] {
         let response = markers_response(results.map(|result| (4_000, "orders", 0, result)));
         assert_eq!(outcomes(&batch, Some(&response))[0], ("one", vec![(0, responded(missing))]));
     }
@@ -438,10 +448,10 @@ fn only_a_valid_block_of_producer_ids_is_accepted() {
     let ResponseKind::AllocateProducerIds(response) = kafka_response(67, 0) else { panic!() };
     let block = allocated_producer_ids(&response).unwrap();
     assert_eq!((block.first(), block.end()), (5_000, 6_000));
-    let backwards = response.clone().with_producer_id_len(-1);
-    assert_eq!(allocated_producer_ids(&backwards), Err(ErrorCode::UnknownServerError));
-    let refused = response.with_error_code(ErrorCode::StaleBrokerEpoch.code());
-    assert_eq!(allocated_producer_ids(&refused), Err(ErrorCode::StaleBrokerEpoch));
+    let negative_length = response.clone().with_producer_id_len(-1);
+    assert_eq!(allocated_producer_ids(&negative_length), Err(ErrorCode::UnknownServerError));
+    let rejected = response.with_error_code(ErrorCode::StaleBrokerEpoch.code());
+    assert_eq!(allocated_producer_ids(&rejected), Err(ErrorCode::StaleBrokerEpoch));
 }
 
 #[test]
@@ -449,18 +459,29 @@ fn a_batched_add_partitions_request_has_each_transactional_id_once() {
     let orders = orders();
     let topics = [&[0][..], &[1, 0], &[2]]
         .map(|partitions| [TopicPartitions { topic: &orders, partitions }]);
-    let sent = |producers: [ProducerKey; 3]| {
+    let epoch_and_partitions = |producers: [ProducerKey; 3]| {
         let client_version = TransactionVersion::V2;
         let adds = producers.into_iter().zip(&topics).map(|(producer, partitions)| {
-            (AddPartitions { transactional_id: ID, producer, partitions, client_version }, false)
+            (
+                AddPartitions {
+                    transactional_id: TRANSACTIONAL_ID,
+                    producer,
+                    partitions,
+                    client_version,
+                },
+                false,
+            )
         });
         let request = add_partitions_request(adds);
         let [transaction] = &request.transactions[..] else { panic!("{request:?}") };
         let [topic] = &transaction.topics[..] else { panic!("{request:?}") };
         (transaction.producer_epoch, topic.partitions.clone())
     };
-    assert_eq!(sent([PRODUCER; 3]), (5, vec![0, 1, 2]));
-    assert_eq!(sent([PRODUCER, ProducerKey::new(PRODUCER.id, 6), PRODUCER]), (6, vec![1, 0]));
+    assert_eq!(epoch_and_partitions([PRODUCER; 3]), (5, vec![0, 1, 2]));
+    assert_eq!(
+        epoch_and_partitions([PRODUCER, ProducerKey::new(PRODUCER.id, 6), PRODUCER]),
+        (6, vec![1, 0])
+    );
 }
 
 #[test]
@@ -468,8 +489,12 @@ fn only_brokers_add_internal_topics() {
     let topic = &TopicName::from("__transaction_state");
     let partitions = &[TopicPartitions { topic, partitions: &[0] }];
     let client_version = TransactionVersion::V2;
-    let add =
-        AddPartitions { transactional_id: ID, producer: PRODUCER, partitions, client_version };
+    let add = AddPartitions {
+        transactional_id: TRANSACTIONAL_ID,
+        producer: PRODUCER,
+        partitions,
+        client_version,
+    };
     let mut request = add_partitions_request([(add, false)]);
     request.v3_and_below_topics = request.transactions[0].topics.clone();
     let check = |version| {

@@ -5,7 +5,7 @@ use crate::api_error::ApiError;
 use crate::config::resource::BROKER;
 use crate::config::static_config;
 use crate::metadata::LocalController;
-use crate::metadata::local::configs::{Alteration, SET, alter};
+use crate::metadata::local::configs::{ResourceConfigChanges, SET, alter};
 use kafka_coordination::ErrorCode;
 use kafka_protocol::messages::{
     AlterConfigsRequest, AlterConfigsResponse, IncrementalAlterConfigsRequest,
@@ -26,9 +26,9 @@ pub(in crate::api) fn incremental(
         let configs = resource.configs.into_iter();
         let changes = configs.map(|config| (config.name, config.config_operation, config.value));
         let (kind, name) = (resource.resource_type, resource.resource_name);
-        Alteration { kind, name, changes: changes.collect(), is_incremental: true }
+        ResourceConfigChanges { kind, name, changes: changes.collect(), is_incremental: true }
     });
-    let respond = |altered: Alteration, (code, message)| {
+    let respond = |altered: ResourceConfigChanges, (code, message)| {
         incremental_alter_configs_response::AlterConfigsResourceResponse::default()
             .with_resource_type(altered.kind)
             .with_resource_name(altered.name)
@@ -46,9 +46,9 @@ pub(in crate::api) fn legacy(
     let resources = request.resources.into_iter().map(|resource| {
         let changes = resource.configs.into_iter().map(|config| (config.name, SET, config.value));
         let (kind, name) = (resource.resource_type, resource.resource_name);
-        Alteration { kind, name, changes: changes.collect(), is_incremental: false }
+        ResourceConfigChanges { kind, name, changes: changes.collect(), is_incremental: false }
     });
-    let respond = |altered: Alteration, (code, message)| {
+    let respond = |altered: ResourceConfigChanges, (code, message)| {
         alter_configs_response::AlterConfigsResourceResponse::default()
             .with_resource_type(altered.kind)
             .with_resource_name(altered.name)
@@ -109,15 +109,15 @@ pub(in crate::api) fn reject_invalid(request: RequestKind) -> Option<ResponseKin
 
 fn alter_all<T>(
     local: &LocalController,
-    resources: Vec<Alteration>,
+    resources: Vec<ResourceConfigChanges>,
     validate_only: bool,
-    respond: impl Fn(Alteration, (i16, Option<StrBytes>)) -> T,
+    respond: impl Fn(ResourceConfigChanges, (i16, Option<StrBytes>)) -> T,
 ) -> Vec<T> {
     let mut counts: HashMap<(i8, StrBytes), usize> = HashMap::new();
     for resource in &resources {
         *counts.entry((resource.kind, resource.name.clone())).or_default() += 1;
     }
-    let alter = |resource: Alteration| {
+    let alter = |resource: ResourceConfigChanges| {
         let count = counts.get(&(resource.kind, resource.name.clone())).copied();
         let altered = if count == Some(1) {
             alter(local, &resource, validate_only)

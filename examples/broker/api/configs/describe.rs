@@ -2,7 +2,7 @@
 
 use super::{source_id, string};
 use crate::api_error::ApiError;
-use crate::config::definitions::{DEFINITIONS, Definition};
+use crate::config::definitions::{ConfigDefinition, DEFINITIONS};
 use crate::config::resource::{BROKER, GROUP, TOPIC, check_broker, group_configs};
 use crate::config::{BrokerDefaults, ConfigOverrides, ConfigSource, group};
 use crate::topics::{MetadataCache, Topics};
@@ -115,12 +115,12 @@ fn topic_configs(
 /// Describes the configs of a topic or a group. Overrides are reported with `override_source`.
 fn resource_configs(
     defaults: &BrokerDefaults,
-    definitions: &[Definition],
+    definitions: &[ConfigDefinition],
     overrides: &ConfigOverrides,
     override_source: ConfigSource,
     options: DescribeOptions,
 ) -> Vec<DescribeConfigsResourceResult> {
-    let config = |definition: &Definition| {
+    let config = |definition: &ConfigDefinition| {
         let (value, source) = defaults.resolve(overrides, override_source, definition);
         let mut synonyms = Vec::new();
         if source == override_source {
@@ -139,7 +139,7 @@ fn broker_configs(
     is_clustered: bool,
     options: DescribeOptions,
 ) -> Vec<DescribeConfigsResourceResult> {
-    let config = |definition: &'static Definition| {
+    let config = |definition: &'static ConfigDefinition| {
         let (value, source) = defaults.value(definition);
         let synonyms = broker_synonyms(defaults, definition).filter(|_| options.has_synonyms);
         let config = config(definition, definition.broker_synonym?, value, source, options);
@@ -175,7 +175,7 @@ fn describe_dynamic_config(
 }
 
 fn config(
-    definition: &Definition,
+    definition: &ConfigDefinition,
     name: &'static str,
     value: String,
     source: ConfigSource,
@@ -193,7 +193,7 @@ fn config(
 /// The broker synonyms of a config, by precedence: dynamic configs, static config, default.
 fn broker_synonyms(
     defaults: &BrokerDefaults,
-    definition: &Definition,
+    definition: &ConfigDefinition,
 ) -> impl Iterator<Item = DescribeConfigsSynonym> + use<> {
     let name = definition.broker_synonym;
     let overrides = defaults.overrides(definition);

@@ -2,7 +2,7 @@
 
 use super::offset_map::OffsetMap;
 use super::rewrite::{delete_horizon, with_records, without_records};
-use super::transactions::Transactions;
+use super::transactions::CleanedTransactionMetadata;
 use crate::records::Records;
 use kafka_coordination::producer::{BatchHeader, Record, RecordBatch};
 use std::borrow::Cow;
@@ -21,7 +21,7 @@ pub(super) struct LastRecord {
 #[derive(Debug)]
 pub(super) struct Cleaner {
     pub(super) offset_map: OffsetMap,
-    pub(super) transactions: Transactions,
+    pub(super) transactions: CleanedTransactionMetadata,
     pub(super) last_records: HashMap<i64, LastRecord>,
     /// How long tombstones and the markers of empty transactions are retained. `None` if this pass
     /// removes them.

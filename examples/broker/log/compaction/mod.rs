@@ -30,12 +30,12 @@ use kafka_coordination::Timestamp;
 use kafka_coordination::broker::AbortedTransaction;
 use kafka_coordination::producer::RecordBatch;
 use offset_map::OffsetMap;
-use plan::{Plan, SegmentGroup};
+use plan::{CompactionPlan, SegmentGroup};
 use std::borrow::Cow;
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::io;
 use std::sync::{Arc, Mutex};
-use transactions::Transactions;
+use transactions::CleanedTransactionMetadata;
 
 /// How many producers are looked up per acquisition of the log's lock.
 const PRODUCERS_PER_LOCK: usize = 1_000;
@@ -78,8 +78,8 @@ pub(crate) fn compact(log: &Mutex<Log>, now: Timestamp) -> io::Result<bool> {
 pub(crate) fn reclaim(log: &Mutex<Log>, now: Timestamp) -> io::Result<()> {
     let rolled = lock(log).begin_reclaim(now);
     let reclaimed = rolled.and_then(|()| run(log, now, CompactionTrigger::OutOfSpace));
-    // Keep the backlog non-empty after an error, so that the next scheduled check retries.
-    reclaimed.map(drop).inspect_err(|_| lock(log).local.backlog.bytes += 1)
+    // Count one appended byte after an error, so that the next scheduled check retries.
+    reclaimed.map(drop).inspect_err(|_| lock(log).local.dirty_appends.bytes += 1)
 }
 
 fn run(log: &Mutex<Log>, now: Timestamp, mut trigger: CompactionTrigger) -> io::Result<bool> {
@@ -101,7 +101,7 @@ impl CompactionPass {
         let plan = lock(log).plan(now, trigger)?;
         let offset_map = OffsetMap::read(&plan);
         let last_records = last_records_of_producers(log, &plan);
-        let Plan {
+        let CompactionPlan {
             first_uncleanable_offset,
             mut groups,
             aborted,
@@ -114,7 +114,7 @@ impl CompactionPass {
         groups.retain(|group| group.base() < offset_map.end_offset);
         let cleaner = Cleaner {
             offset_map,
-            transactions: Transactions::new(&aborted),
+            transactions: CleanedTransactionMetadata::new(&aborted),
             last_records,
             delete_retention_ms: keeps_tombstones.then_some(config.delete_retention_ms),
             now: now.as_millis(),
@@ -186,7 +186,7 @@ impl CompactionPass {
 }
 
 /// Returns the last record of each producer that has batches in the plan.
-fn last_records_of_producers(log: &Mutex<Log>, plan: &Plan) -> HashMap<i64, LastRecord> {
+fn last_records_of_producers(log: &Mutex<Log>, plan: &CompactionPlan) -> HashMap<i64, LastRecord> {
     let mut ids = plan.batches().map(|batch| batch.header().producer_id).filter(|id| *id >= 0);
     let mut last_records = HashMap::new();
     loop {
@@ -207,7 +207,7 @@ impl Log {
     /// Makes all batches compactable, by rolling the active segment.
     fn begin_reclaim(&mut self, now: Timestamp) -> io::Result<()> {
         let local = &mut self.local;
-        local.clear_backlog();
+        local.clear_dirty_appends();
         if !local.is_closed && local.batches.size() > 0 {
             local.roll(&self.state, Priority::Cleanup, now)?;
             // Keep the log dirty even without new records: earlier passes may have left tombstones.

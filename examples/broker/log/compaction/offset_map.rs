@@ -1,7 +1,7 @@
 //! The latest offset of each key. Kafka: `OffsetMap`.
 
-use super::plan::Plan;
-use super::transactions::Transactions;
+use super::plan::CompactionPlan;
+use super::transactions::CleanedTransactionMetadata;
 use crate::records::Records;
 use kafka_coordination::producer::RecordBatch;
 use std::collections::HashMap;
@@ -22,13 +22,13 @@ pub(super) struct OffsetMap {
 
 impl OffsetMap {
     /// Builds the map from as many keys as fit in memory, but at least one.
-    pub(super) fn read(plan: &Plan) -> Self {
+    pub(super) fn read(plan: &CompactionPlan) -> Self {
         let mut offset_map = Self {
             offsets: HashMap::new(),
             end_offset: plan.first_uncleanable_offset,
             bytes_left: plan.offset_map_bytes,
         };
-        let mut transactions = Transactions::new(&plan.aborted);
+        let mut transactions = CleanedTransactionMetadata::new(&plan.aborted);
         for batch in plan.batches() {
             let is_committed_data = !transactions.may_discard(&batch) && !batch.header().is_control;
             if is_committed_data
@@ -43,7 +43,7 @@ impl OffsetMap {
     }
 
     /// Adds the keys of a batch. Breaks with the offset of the first record whose key does not fit.
-    fn add(&mut self, batch: &RecordBatch<'_>, plan: &Plan) -> ControlFlow<i64> {
+    fn add(&mut self, batch: &RecordBatch<'_>, plan: &CompactionPlan) -> ControlFlow<i64> {
         let mut records = Records::of(batch, plan.codec_bytes);
         // An unreadable batch is retained whole, and its remaining records supersede nothing.
         while let Ok(Some(record)) = records.next() {

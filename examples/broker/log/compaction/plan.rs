@@ -1,9 +1,9 @@
 //! Decides whether a log is due for compaction, and which segments to compact.
 
 use super::CompactionTrigger;
-use crate::log::batches::Slice;
+use crate::log::batches::LogSlice;
 use crate::log::files::Files;
-use crate::log::{Compaction, LocalLog, Log};
+use crate::log::{CompactionConfig, LocalLog, Log};
 use bytes::Bytes;
 use kafka_coordination::Timestamp;
 use kafka_coordination::broker::{AbortedTransaction, IsolationLevel};
@@ -11,7 +11,7 @@ use kafka_coordination::producer::RecordBatch;
 
 /// The input of one compaction pass.
 #[derive(Debug)]
-pub(super) struct Plan {
+pub(super) struct CompactionPlan {
     /// The first uncleanable offset, which is the base offset of a segment.
     pub(super) first_uncleanable_offset: i64,
     /// The first dirty offset. Earlier passes have cleaned the log below it.
@@ -19,7 +19,7 @@ pub(super) struct Plan {
     pub(super) groups: Vec<SegmentGroup>,
     /// The aborted transactions that overlap the batches, even if their markers come later.
     pub(super) aborted: Vec<AbortedTransaction>,
-    pub(super) config: Compaction,
+    pub(super) config: CompactionConfig,
     /// Whether tombstones and markers stay for `delete.retention.ms`.
     pub(super) keeps_tombstones: bool,
     pub(super) files: Option<Files>,
@@ -46,7 +46,7 @@ impl SegmentGroup {
     }
 }
 
-impl Plan {
+impl CompactionPlan {
     pub(super) fn batches(&self) -> impl Iterator<Item = RecordBatch<'_>> {
         self.groups.iter().flat_map(|group| &group.chunks).flat_map(batches)
     }
@@ -64,7 +64,11 @@ pub(super) fn batches(chunk: &Bytes) -> impl Iterator<Item = RecordBatch<'_>> {
 
 impl Log {
     /// Plans a compaction pass and marks it as running, if the log is dirty enough.
-    pub(super) fn plan(&mut self, now: Timestamp, trigger: CompactionTrigger) -> Option<Plan> {
+    pub(super) fn plan(
+        &mut self,
+        now: Timestamp,
+        trigger: CompactionTrigger,
+    ) -> Option<CompactionPlan> {
         let local = &mut self.local;
         let is_idle = !local.is_closed && local.compacting_until.is_none();
         let config = local.config.compaction.filter(|_| is_idle)?;
@@ -79,7 +83,7 @@ impl Log {
             return None;
         }
         local.compacting_until = Some(until);
-        Some(Plan {
+        Some(CompactionPlan {
             first_uncleanable_offset: until,
             first_dirty_offset,
             groups: local.groups(until),
@@ -100,7 +104,7 @@ impl LocalLog {
     /// stable offset, or has a record younger than `min.compaction.lag.ms`.
     fn first_uncleanable_offset(
         &self,
-        config: Compaction,
+        config: CompactionConfig,
         first_dirty_offset: i64,
         last_stable_offset: i64,
         now: Timestamp,
@@ -120,7 +124,7 @@ impl LocalLog {
     #[allow(clippy::cast_precision_loss, reason = "a ratio")]
     fn is_due(
         &self,
-        config: Compaction,
+        config: CompactionConfig,
         start: i64,
         from: i64,
         until: i64,
@@ -138,7 +142,7 @@ impl LocalLog {
     fn groups(&self, until: i64) -> Vec<SegmentGroup> {
         let mut groups: Vec<SegmentGroup> = Vec::new();
         for (segment, end) in self.segments.inactive_until(until) {
-            let Slice { chunks, size: bytes, .. } =
+            let LogSlice { chunks, size: bytes, .. } =
                 self.batches.read(segment, end, usize::MAX, false);
             // Kafka's index has 32 bits for an offset within its segment.
             let fits = |group: &SegmentGroup| {

@@ -4,25 +4,26 @@
 mod fixture;
 
 use super::compact;
-use crate::log::{Compaction, LogConfig, LogResources};
+use crate::log::{CompactionConfig, LogConfig, LogResources};
 use crate::self_test::client;
 use crate::storage::disk::injection;
 use crate::sync::lock;
 use fixture::{
-    Append, DELETE_RETENTION_MS, Fixture, KEYS, NON_IDEMPOTENT, PRODUCERS, RETENTION_MS, Step,
-    TRANSACTIONAL, Value, config, read,
+    Append, DELETE_RETENTION_MS, Fixture, KEY_COUNT, NON_IDEMPOTENT_PRODUCER, PRODUCERS,
+    RETENTION_MS, Step, TRANSACTIONAL_PRODUCERS, Value, config, read,
 };
 use proptest::prelude::*;
 use std::sync::Arc;
 
 /// Generates client operations and time-based retention.
 fn client_step() -> impl Strategy<Value = Step> {
-    let records = prop::collection::vec((0..KEYS, prop::option::weighted(0.8, any::<u16>())), 1..4);
+    let records =
+        prop::collection::vec((0..KEY_COUNT, prop::option::weighted(0.8, any::<u16>())), 1..4);
     prop_oneof![
         12 => (0..PRODUCERS, records).prop_map(|(producer, records)| Step::Write { producer, records }),
-        5 => (0..TRANSACTIONAL, any::<bool>())
+        5 => (0..TRANSACTIONAL_PRODUCERS, any::<bool>())
             .prop_map(|(producer, commits)| Step::EndTransaction { producer, commits }),
-        2 => (0..NON_IDEMPOTENT).prop_map(|producer| Step::Retry { producer }),
+        2 => (0..NON_IDEMPOTENT_PRODUCER).prop_map(|producer| Step::Retry { producer }),
         1 => Just(Step::EnforceRetention),
         1 => (0_i64..=100).prop_map(Step::DeleteRecords),
     ]
@@ -33,11 +34,11 @@ fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
         21 => client_step(),
         2 => Just(Step::Compact),
-        1 => Just(Step::Reclaim),
-        2 => (0_usize..25, 1_usize..6).prop_map(|(after, count)| Step::Fail(after, count)),
+        1 => Just(Step::CompactForSpace),
+        2 => (0_usize..25, 1_usize..6).prop_map(|(after, count)| Step::FailIo(after, count)),
         2 => (concurrent_steps(), concurrent_steps())
             .prop_map(|(before, after)| Step::CompactConcurrently(before, after)),
-        3 => (1_i64..150).prop_map(Step::Wait),
+        3 => (1_i64..150).prop_map(Step::AdvanceTime),
         2 => Just(Step::Restart),
         2 => (0_usize..25).prop_map(Step::CrashAfter),
     ]
@@ -73,7 +74,7 @@ fn rounds() -> impl Iterator<Item = Step> {
         [
             write(0, 0, Some(round)),
             write(1, 1, Some(round)),
-            write(NON_IDEMPOTENT, 2, Some(round).filter(|round| round % 2 == 0)),
+            write(NON_IDEMPOTENT_PRODUCER, 2, Some(round).filter(|round| round % 2 == 0)),
             end(0, false),
             write(0, 3, Some(round)),
             write(2, 4, Some(round)),
@@ -81,7 +82,7 @@ fn rounds() -> impl Iterator<Item = Step> {
             end(0, true),
             Step::EnforceRetention,
             Step::Compact,
-            Step::Wait(DELETE_RETENTION_MS),
+            Step::AdvanceTime(DELETE_RETENTION_MS),
             Step::DeleteRecords(20),
         ]
     })
@@ -101,7 +102,8 @@ fn the_log_survives_a_crash_before_any_file_operation() {
             fixture.check();
             fixture.step(Step::Restart);
             fixture.check();
-            (0..NON_IDEMPOTENT).for_each(|producer| fixture.step(Step::Retry { producer }));
+            (0..NON_IDEMPOTENT_PRODUCER)
+                .for_each(|producer| fixture.step(Step::Retry { producer }));
             if !has_crashed {
                 assert!(operations > 60, "{operations}");
                 break;
@@ -120,7 +122,7 @@ fn a_crash_in_a_roll_keeps_a_producer_whose_records_were_deleted() {
         fixture.step(Step::EndTransaction { producer: 0, commits: true });
         fixture.step(Step::DeleteRecords(50));
         fixture.step(Step::CrashAfter(operations));
-        (0..12).for_each(|_| write(&mut fixture, NON_IDEMPOTENT, &[(0, None)]));
+        (0..12).for_each(|_| write(&mut fixture, NON_IDEMPOTENT_PRODUCER, &[(0, None)]));
         injection::clear();
         write(&mut fixture, 0, &[(0, None)]);
         fixture.check();
@@ -131,9 +133,9 @@ fn a_crash_in_a_roll_keeps_a_producer_whose_records_were_deleted() {
 fn delete_records_is_persisted_after_retention_failed_to_delete_files() {
     for operations in 0..12 {
         let mut fixture = Fixture::new(config(true), true, "producer");
-        write(&mut fixture, NON_IDEMPOTENT, &[(0, Some(0))]);
+        write(&mut fixture, NON_IDEMPOTENT_PRODUCER, &[(0, Some(0))]);
         fixture.now += RETENTION_MS + 1;
-        fixture.step(Step::Fail(operations, 3));
+        fixture.step(Step::FailIo(operations, 3));
         fixture.step(Step::EnforceRetention);
         fixture.step(Step::DeleteRecords(0));
         injection::clear();
@@ -148,7 +150,7 @@ fn the_log_survives_the_failure_of_any_file_operation() {
     for (deletes, failures) in [(true, 1), (false, 4)] {
         for operations in 0.. {
             let mut fixture = Fixture::new(config(deletes), true, "producer");
-            fixture.step(Step::Fail(operations, failures));
+            fixture.step(Step::FailIo(operations, failures));
             for step in rounds() {
                 fixture.step(step);
                 fixture.check();
@@ -166,7 +168,7 @@ fn the_log_survives_the_failure_of_any_file_operation() {
 }
 
 /// Creates a log on disk, with one batch per segment.
-fn fixture(log_config: impl FnOnce(&mut LogConfig, &mut Compaction)) -> Fixture {
+fn fixture(log_config: impl FnOnce(&mut LogConfig, &mut CompactionConfig)) -> Fixture {
     let mut config = config(false);
     config.config.segment_bytes = 1;
     let mut compaction = config.config.compaction.unwrap();
@@ -187,7 +189,11 @@ fn offsets(fixture: &Fixture) -> Vec<i64> {
 fn earlier_values_are_removed_except_in_the_active_segment() {
     let mut fixture = fixture(|_, _| {});
     for value in 0..4 {
-        write(&mut fixture, NON_IDEMPOTENT, &[(0, Some(value)), (value.to_be_bytes()[1], Some(0))]);
+        write(
+            &mut fixture,
+            NON_IDEMPOTENT_PRODUCER,
+            &[(0, Some(value)), (value.to_be_bytes()[1], Some(0))],
+        );
     }
     fixture.step(Step::Compact);
     assert_eq!(offsets(&fixture), [3, 4, 5, 6, 7]);
@@ -200,17 +206,17 @@ fn earlier_values_are_removed_except_in_the_active_segment() {
 #[test]
 fn a_tombstone_stays_for_delete_retention_ms() {
     let mut fixture = fixture(|_, _| {});
-    write(&mut fixture, NON_IDEMPOTENT, &[(0, Some(0))]);
-    write(&mut fixture, NON_IDEMPOTENT, &[(0, None)]);
-    write(&mut fixture, NON_IDEMPOTENT, &[(1, Some(0))]);
+    write(&mut fixture, NON_IDEMPOTENT_PRODUCER, &[(0, Some(0))]);
+    write(&mut fixture, NON_IDEMPOTENT_PRODUCER, &[(0, None)]);
+    write(&mut fixture, NON_IDEMPOTENT_PRODUCER, &[(1, Some(0))]);
     fixture.step(Step::Compact);
     assert_eq!(offsets(&fixture), [1, 2]);
     fixture.now += DELETE_RETENTION_MS - 1;
-    write(&mut fixture, NON_IDEMPOTENT, &[(2, Some(0))]);
+    write(&mut fixture, NON_IDEMPOTENT_PRODUCER, &[(2, Some(0))]);
     fixture.step(Step::Compact);
     assert_eq!(offsets(&fixture), [1, 2, 3]);
     fixture.now += 1;
-    write(&mut fixture, NON_IDEMPOTENT, &[(3, Some(0))]);
+    write(&mut fixture, NON_IDEMPOTENT_PRODUCER, &[(3, Some(0))]);
     fixture.step(Step::Compact);
     assert_eq!(offsets(&fixture), [2, 3, 4]);
 }
@@ -223,11 +229,11 @@ fn compaction_needs_the_dirty_ratio_or_the_max_lag() {
     });
     let is_compacted = |fixture: &Fixture| compact(&fixture.log, fixture.time()).unwrap();
     for key in 0..5 {
-        write(&mut fixture, NON_IDEMPOTENT, &[(key, Some(0))]);
+        write(&mut fixture, NON_IDEMPOTENT_PRODUCER, &[(key, Some(0))]);
     }
     assert!(is_compacted(&fixture), "the whole log is dirty");
-    write(&mut fixture, NON_IDEMPOTENT, &[(0, Some(1))]);
-    write(&mut fixture, NON_IDEMPOTENT, &[(0, Some(2))]);
+    write(&mut fixture, NON_IDEMPOTENT_PRODUCER, &[(0, Some(1))]);
+    write(&mut fixture, NON_IDEMPOTENT_PRODUCER, &[(0, Some(2))]);
     assert!(!is_compacted(&fixture), "two of six batches are dirty");
     fixture.now += 101;
     assert!(is_compacted(&fixture), "max.compaction.lag.ms is exceeded");
@@ -237,7 +243,13 @@ fn compaction_needs_the_dirty_ratio_or_the_max_lag() {
 fn compaction_respects_the_min_lag_and_the_last_stable_offset() {
     let mut fixture = fixture(|_, compaction| compaction.min_lag_ms = 100);
     let is_compacted = |fixture: &Fixture| compact(&fixture.log, fixture.time()).unwrap();
-    for producer in [NON_IDEMPOTENT, NON_IDEMPOTENT, 0, NON_IDEMPOTENT, NON_IDEMPOTENT] {
+    for producer in [
+        NON_IDEMPOTENT_PRODUCER,
+        NON_IDEMPOTENT_PRODUCER,
+        0,
+        NON_IDEMPOTENT_PRODUCER,
+        NON_IDEMPOTENT_PRODUCER,
+    ] {
         write(&mut fixture, producer, &[(0, Some(0))]);
     }
     assert!(!is_compacted(&fixture), "the records are within min.compaction.lag.ms");
@@ -250,7 +262,7 @@ fn compaction_respects_the_min_lag_and_the_last_stable_offset() {
 /// Writes two batches, compacts the log, and lets tombstones expire.
 fn write_and_compact(fixture: &mut Fixture, producer: i64, key: u8) {
     write(fixture, producer, &[(key, Some(0))]);
-    write(fixture, NON_IDEMPOTENT, &[(key + 1, Some(0))]);
+    write(fixture, NON_IDEMPOTENT_PRODUCER, &[(key + 1, Some(0))]);
     fixture.step(Step::Compact);
     fixture.now += DELETE_RETENTION_MS;
 }
@@ -259,7 +271,7 @@ fn write_and_compact(fixture: &mut Fixture, producer: i64, key: u8) {
 fn recovery_does_not_reopen_a_transaction_whose_marker_was_compacted() {
     let mut fixture = fixture(|log_config, _| log_config.segment_bytes = 160);
     write(&mut fixture, 0, &[(0, Some(0))]);
-    write(&mut fixture, NON_IDEMPOTENT, &[(1, Some(0))]);
+    write(&mut fixture, NON_IDEMPOTENT_PRODUCER, &[(1, Some(0))]);
     // This append rolls the segment, which takes a snapshot.
     write(&mut fixture, 2, &[(2, Some(0))]);
     fixture.send(Append::Marker(0, false));
@@ -279,12 +291,12 @@ fn recovery_does_not_reopen_a_transaction_whose_marker_was_compacted() {
 fn aborted_records_stay_hidden_after_a_crash_in_segment_deletion() {
     for operations in 0.. {
         let mut fixture = Fixture::new(config(true), true, "producer");
-        for key in 0..KEYS {
+        for key in 0..KEY_COUNT {
             write(&mut fixture, 0, &[(key, Some(0))]);
             fixture.send(Append::Marker(0, false));
         }
         fixture.now += RETENTION_MS + 1;
-        write(&mut fixture, NON_IDEMPOTENT, &[(0, Some(1))]);
+        write(&mut fixture, NON_IDEMPOTENT_PRODUCER, &[(0, Some(1))]);
         injection::crash_after(operations);
         fixture.step(Step::EnforceRetention);
         fixture.check();
@@ -303,9 +315,13 @@ fn a_batch_whose_keys_overflow_the_offset_map_takes_several_passes() {
     config.resources = Arc::new(LogResources { compaction_bytes: 200, ..LogResources::default() });
     let mut fixture = Fixture::new(config, true, "producer");
     for value in [Some(1), None] {
-        write(&mut fixture, NON_IDEMPOTENT, &(0..KEYS).map(|key| (key, value)).collect::<Vec<_>>());
+        write(
+            &mut fixture,
+            NON_IDEMPOTENT_PRODUCER,
+            &(0..KEY_COUNT).map(|key| (key, value)).collect::<Vec<_>>(),
+        );
     }
-    fixture.step(Step::Reclaim);
+    fixture.step(Step::CompactForSpace);
     assert!(offsets(&fixture).is_empty());
 }
 

@@ -7,7 +7,7 @@ use std::collections::{HashMap, HashSet, VecDeque};
 
 /// The transactions of a log that is read from its start.
 #[derive(Debug)]
-pub(super) struct Transactions {
+pub(super) struct CleanedTransactionMetadata {
     /// The aborted transactions that have not begun yet, sorted by first offset.
     aborted: VecDeque<AbortedTransaction>,
     /// Each producer's ongoing aborted transaction, and whether a batch of it was seen.
@@ -18,7 +18,7 @@ pub(super) struct Transactions {
     retained: Vec<AbortedTransaction>,
 }
 
-impl Transactions {
+impl CleanedTransactionMetadata {
     pub(super) fn new(aborted: &[AbortedTransaction]) -> Self {
         let mut aborted = aborted.to_vec();
         aborted.sort_unstable_by_key(|aborted| aborted.first_offset);

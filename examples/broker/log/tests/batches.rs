@@ -26,17 +26,17 @@ struct Model {
 }
 
 impl Model {
-    fn below(&mut self, bound: usize) -> usize {
+    fn random_below(&mut self, bound: usize) -> usize {
         let bound = u32::try_from(bound).ok().and_then(NonZeroU32::new).unwrap();
         self.random.below(bound) as usize
     }
 
     /// Generates the next batch.
     fn next(&mut self) -> (Bytes, BatchHeader) {
-        let timestamp = i64::try_from(self.below(1_000)).unwrap();
-        let records = i32::try_from(self.below(5)).unwrap();
+        let timestamp = i64::try_from(self.random_below(1_000)).unwrap();
+        let records = i32::try_from(self.random_below(5)).unwrap();
         // Mostly small batches, and occasionally one that fills a chunk.
-        let size = if self.below(50) == 0 { 70_000 } else { 1 + self.below(3_000) };
+        let size = if self.random_below(50) == 0 { 70_000 } else { 1 + self.random_below(3_000) };
         let marker = EndMarker {
             kind: MarkerKind::Commit,
             coordinator_epoch: 0,
@@ -80,24 +80,25 @@ fn assert_equal(batches: &Batches, model: &mut Model) {
     assert_eq!(batches.start(), start);
 
     let offset = start
-        + i64::try_from(model.below(usize::try_from(model.end - start).unwrap() + 1)).unwrap();
+        + i64::try_from(model.random_below(usize::try_from(model.end - start).unwrap() + 1))
+            .unwrap();
     let ends: Vec<_> =
         model.batches.iter().map(|batch| batch.next).filter(|end| *end >= offset).collect();
-    let until = if ends.is_empty() { model.end } else { ends[model.below(ends.len())] };
-    let (max, min_one_batch) = (model.below(200_000), model.below(2) == 0);
+    let until = if ends.is_empty() { model.end } else { ends[model.random_below(ends.len())] };
+    let (max, min_one_batch) = (model.random_below(200_000), model.random_below(2) == 0);
     let slice = batches.read(offset, until, max, min_one_batch);
     let (bytes, end) = model.read(offset, until, max, min_one_batch);
     assert_eq!(slice.chunks.concat(), bytes, "from {offset} until {until}, {max} bytes");
     assert_eq!((slice.size, slice.end), (bytes.len(), end));
     assert!(slice.chunks.iter().all(|chunk| !chunk.is_empty()));
 
-    let timestamp = i64::try_from(model.below(1_100)).unwrap();
+    let timestamp = i64::try_from(model.random_below(1_100)).unwrap();
     let found = model.batches.iter().position(|batch| batch.timestamp >= timestamp);
     assert_eq!(batches.find_timestamp(timestamp).next(), found, "timestamp {timestamp}");
     let largest = model.batches.iter().map(|batch| batch.timestamp).max();
     assert_eq!(batches.max_timestamp(), largest);
     if !model.batches.is_empty() {
-        let index = model.below(model.batches.len());
+        let index = model.random_below(model.batches.len());
         let batch = &model.batches[index];
         assert_eq!(batches.get(index), Some(batch.bytes.clone()));
         assert_eq!(batches.index_of(batch.base), index);
@@ -111,17 +112,17 @@ fn reads_match_the_model() {
         let mut batches = Batches::new(7, &memory);
         let mut model = Model { random: Pcg32::new(seed, 0), batches: Vec::new(), end: 7 };
         for _ in 0..600 {
-            match model.below(20) {
+            match model.random_below(20) {
                 0 => batches.concatenate_tail(),
                 1 => {
-                    let max_bytes = model.below(400_000);
+                    let max_bytes = model.random_below(400_000);
                     batches.advance_start_offset(batches.start_for_size(max_bytes));
                     while model.size() > max_bytes && model.batches.len() > 1 {
                         model.batches.remove(0);
                     }
                 }
                 2 if model.batches.len() > 3 => {
-                    let kept = model.batches.len() - model.below(3) - 1;
+                    let kept = model.batches.len() - model.random_below(3) - 1;
                     let first_removed = model.batches.drain(kept..).next().unwrap();
                     model.end = batches.end_below(first_removed.next - 1);
                     assert_eq!(model.end, first_removed.base);

@@ -1,7 +1,7 @@
 //! Recovery removes only a torn write. Any other corruption loses no record, and is reported with
 //! the file's name.
 
-use super::crash::{NOW, config, observed, writers};
+use super::crash::{NOW, config, observed, random_producers};
 use crate::log::{Log, LogContext, RecoveryStats, index};
 use crate::tests::crash::Directory;
 use kafka_coordination::broker::AbortedTransaction;
@@ -22,12 +22,12 @@ impl Fixture {
     fn new(name: &str, start: i64) -> Self {
         let (directory, config) = (Directory::new(name).unwrap(), config(None));
         let (mut log, _) = Log::open(&config, directory.path(), NOW).unwrap();
-        let mut writers = writers(1);
+        let mut random_producers = random_producers(1);
         while log.local.segments.bases().len() < 3
             || log.local.segments.active_bytes() < 250
             || directory.files("txnindex").unwrap().is_empty()
         {
-            writers.step(&mut log);
+            random_producers.step(&mut log);
         }
         log.delete_records(start, NOW).unwrap();
         Self { files: directory.contents(), directory, config, log }
@@ -66,18 +66,18 @@ impl Fixture {
 
 /// The bits to flip: all bits of each batch's bytes before the CRC, and one bit of every other
 /// byte.
-fn bits(segment: &[u8]) -> Vec<(usize, usize)> {
-    let (mut bits, mut batch) = (Vec::new(), 0);
+fn bits_to_flip(segment: &[u8]) -> Vec<(usize, usize)> {
+    let (mut bits_to_flip, mut batch) = (Vec::new(), 0);
     while batch < segment.len() {
         let length = u32::from_be_bytes(segment[batch + 8..batch + 12].try_into().unwrap());
         let size = 12 + length as usize;
         let of_byte = |at: usize| if at < 17 { 0..8 } else { at % 8..at % 8 + 1 };
-        bits.extend(
+        bits_to_flip.extend(
             (0..size).flat_map(|at| of_byte(at).map(move |bit| (at, (batch + at) * 8 + bit))),
         );
         batch += size;
     }
-    bits
+    bits_to_flip
 }
 
 fn flip(path: &Path, bytes: &[u8], bit: usize) {
@@ -90,10 +90,10 @@ fn flip(path: &Path, bytes: &[u8], bit: usize) {
 fn a_flipped_bit_in_a_segment_is_reported_and_nothing_is_truncated() {
     let fixture = Fixture::new("flipped-segment", 0);
     for path in fixture.directory.files("log").unwrap() {
-        let whole = &fixture.files[&path];
-        for (in_batch, bit) in bits(whole) {
+        let original_bytes = &fixture.files[&path];
+        for (in_batch, bit) in bits_to_flip(original_bytes) {
             let what = format!("{}, bit {bit}", path.display());
-            flip(&path, whole, bit);
+            flip(&path, original_bytes, bit);
             if (12..16).contains(&in_batch) {
                 // A single node has only one leader epoch, so the stored value is ignored.
                 fixture.assert_intact(&fixture.open().unwrap().0, &what);
@@ -111,13 +111,13 @@ fn a_corrupt_index_or_snapshot_is_quarantined_and_rebuilt() {
     let fixture = Fixture::new("flipped-derived", 0);
     let derived = ["txnindex", "snapshot"].map(|kind| fixture.directory.files(kind).unwrap());
     for path in derived.concat() {
-        let whole = &fixture.files[&path];
-        for bit in (0..whole.len() * 8).step_by(9) {
-            flip(&path, whole, bit);
-            let damaged = fs::read(&path).unwrap();
+        let original_bytes = &fixture.files[&path];
+        for bit in (0..original_bytes.len() * 8).step_by(9) {
+            flip(&path, original_bytes, bit);
+            let corrupt_bytes = fs::read(&path).unwrap();
             fixture
                 .assert_intact(&fixture.open().unwrap().0, &format!("{}, {bit}", path.display()));
-            assert_eq!(fs::read(format!("{}.damaged", path.display())).unwrap(), damaged);
+            assert_eq!(fs::read(format!("{}.damaged", path.display())).unwrap(), corrupt_bytes);
             fixture.restore();
         }
     }
@@ -165,15 +165,15 @@ fn a_missing_or_emptied_segment_is_reported() {
 fn a_torn_write_is_removed_with_its_trailing_zeros() {
     let fixture = Fixture::new("torn", 0);
     let path = fixture.last_segment();
-    let whole = &fixture.files[&path];
+    let original_bytes = &fixture.files[&path];
     let last = fixture.log.local.batches.get(fixture.log.local.batches.len() - 1).unwrap();
     for (written, zeros) in [(0, 4_096), (5, 0), (30, 4_096), (62, 0), (62, 3), (62, 4_096)] {
-        fs::write(&path, [whole, &last[..written], &vec![0; zeros]].concat()).unwrap();
+        fs::write(&path, [original_bytes, &last[..written], &vec![0; zeros]].concat()).unwrap();
         let (opened, recovered) = fixture.open().unwrap();
         fixture.assert_intact(&opened, &format!("{written} bytes and {zeros} zeros"));
         assert_eq!(
             (recovered.truncated_bytes, &fs::read(&path).unwrap()),
-            (written + zeros, whole)
+            (written + zeros, original_bytes)
         );
     }
 }
@@ -183,15 +183,15 @@ fn an_overwritten_header_is_not_treated_as_a_torn_write() {
     let fixture = Fixture::new("overwritten", 0);
     let path = fixture.last_segment();
     for (bytes, value) in [(0..61, 0), (0..61, 0x55), (8..12, 0x7f), (8..16, 0x01), (30..90, 0)] {
-        let mut damaged = fixture.files[&path].clone();
-        damaged[bytes.clone()].fill(value);
-        fs::write(&path, damaged).unwrap();
+        let mut corrupt_bytes = fixture.files[&path].clone();
+        corrupt_bytes[bytes.clone()].fill(value);
+        fs::write(&path, corrupt_bytes).unwrap();
         fixture.assert_open_fails(&path, &format!("{bytes:?}"));
     }
     // Both the length and the checksum are corrupt.
-    let mut damaged = fixture.files[&path].clone();
-    (damaged[9], damaged[18]) = (1, !damaged[18]);
-    fs::write(&path, damaged).unwrap();
+    let mut corrupt_bytes = fixture.files[&path].clone();
+    (corrupt_bytes[9], corrupt_bytes[18]) = (1, !corrupt_bytes[18]);
+    fs::write(&path, corrupt_bytes).unwrap();
     fixture.assert_open_fails(&path, "two bytes");
 }
 

@@ -30,22 +30,22 @@ pub(super) struct RandomProducers {
 }
 
 impl RandomProducers {
-    fn below(&mut self, bound: u32) -> u32 {
+    fn random_below(&mut self, bound: u32) -> u32 {
         self.random.below(NonZeroU32::new(bound).unwrap())
     }
 
     /// Appends a batch or ends a transaction.
     pub(super) fn step(&mut self, log: &mut Log) {
-        let id = i64::from(self.below(PRODUCERS));
+        let id = i64::from(self.random_below(PRODUCERS));
         let is_open = log.state.producers().has_ongoing_transaction(id, 0);
         // The last producer is not transactional.
         let transactional = id + 1 < i64::from(PRODUCERS);
-        if is_open && self.below(3) == 0 {
+        if is_open && self.random_below(3) == 0 {
             let marker =
-                marker(ProducerKey::new(id, 0), self.below(2) != 0, TransactionVersion::V0);
+                marker(ProducerKey::new(id, 0), self.random_below(2) != 0, TransactionVersion::V0);
             log.end_transaction(&marker, NOW).unwrap();
         } else {
-            let count = usize::try_from(self.below(3)).unwrap() + 1;
+            let count = usize::try_from(self.random_below(3)).unwrap() + 1;
             let sequence = self.sequences.entry(id).or_default();
             let writer = BatchProducer { id, epoch: 0, sequence: *sequence, transactional };
             let records = batch_of(writer, &vec![NOW.as_millis(); count], 10).unwrap();
@@ -57,7 +57,7 @@ impl RandomProducers {
 
 /// What readers and writers of a log can observe.
 #[derive(Debug, PartialEq)]
-pub(super) struct Observed {
+pub(super) struct ObservedState {
     start: i64,
     end: i64,
     last_stable_offset: i64,
@@ -67,12 +67,12 @@ pub(super) struct Observed {
     producers: Vec<(i64, i32, Option<i64>, Option<CachedBatch>)>,
 }
 
-pub(super) fn observed(log: &Log) -> Observed {
+pub(super) fn observed(log: &Log) -> ObservedState {
     let producers = log.state.producers().producers().map(|(id, entry)| {
         let newest = entry.window().newest();
         (id, entry.coordinator_epoch(), entry.current_transaction(), newest)
     });
-    Observed {
+    ObservedState {
         start: log.start(),
         end: log.end(),
         last_stable_offset: log.last_stable_offset(),
@@ -83,7 +83,7 @@ pub(super) fn observed(log: &Log) -> Observed {
 }
 
 /// Checks that each producer's last batches are recovered, except those below the loaded snapshot.
-fn assert_windows(opened: &Log, original: &Log) {
+fn assert_cached_batches(opened: &Log, original: &Log) {
     for (id, entry) in original.state.producers().producers() {
         let all: Vec<_> = entry.window().iter().collect();
         let restored = opened.state.producers().producer(id).unwrap();
@@ -96,7 +96,7 @@ fn open(directory: &Directory, config: &LogContext) -> (Log, RecoveryStats) {
     Log::open(config, directory.path(), NOW).unwrap()
 }
 
-pub(super) fn writers(seed: u64) -> RandomProducers {
+pub(super) fn random_producers(seed: u64) -> RandomProducers {
     RandomProducers { random: Pcg32::new(seed, 0), sequences: BTreeMap::new() }
 }
 
@@ -112,28 +112,28 @@ fn oldest_snapshot_needed(log: &Log) -> Option<i64> {
 
 #[test]
 fn recovery_restores_the_log_after_every_append() {
-    let mut bounded = 0;
+    let mut snapshot_checks = 0;
     for seed in super::seed::seeds(4) {
         let directory = Directory::new(&format!("appends-{seed}")).unwrap();
         let config = config(None);
         let (mut log, _) = open(&directory, &config);
-        let mut writers = writers(seed);
+        let mut random_producers = random_producers(seed);
         for step in 0..STEPS {
-            writers.step(&mut log);
-            let crashed_copy = directory.crash(&format!("image-{seed}")).unwrap();
+            random_producers.step(&mut log);
+            let crashed_copy = directory.copy_as_if_crashed(&format!("image-{seed}")).unwrap();
             let (opened, recovered) = open(&crashed_copy, &config);
             assert_eq!(observed(&opened), observed(&log), "seed {seed}, step {step}");
-            assert_windows(&opened, &log);
+            assert_cached_batches(&opened, &log);
             if let Some(snapshot) = oldest_snapshot_needed(&log) {
                 let after = log.local.batches.len() - log.local.batches.index_of(snapshot);
                 assert_eq!(recovered.snapshots_loaded, 1, "seed {seed}, step {step}");
                 assert!(recovered.batches_replayed <= after, "seed {seed}, step {step}");
-                bounded += 1;
+                snapshot_checks += 1;
             }
             assert_eq!(recovered.truncated_bytes, 0);
         }
     }
-    assert!(bounded > 0);
+    assert!(snapshot_checks > 0);
 }
 
 /// However small the segments are, a client may retry all five batches that it has in flight.
@@ -166,20 +166,20 @@ fn a_truncated_last_segment_keeps_its_complete_batches() {
     let config = config(None);
     let directory = Directory::new("cut").unwrap();
     let (mut log, _) = open(&directory, &config);
-    let mut writers = writers(1);
+    let mut random_producers = random_producers(1);
     // The observed state of the log, by the size of its last segment.
     let mut before = BTreeMap::new();
     while before.len() < 3 || directory.files("log").unwrap().len() < 4 {
-        writers.step(&mut log);
+        random_producers.step(&mut log);
         if directory.files("log").unwrap().len() == 4 {
             let last = directory.files("log").unwrap().pop().unwrap();
             before.insert(fs::metadata(last).unwrap().len(), observed(&log));
         }
     }
-    let (whole, shortest) =
+    let (full_len, shortest) =
         (*before.last_key_value().unwrap().0, *before.first_key_value().unwrap().0);
-    for len in shortest..=whole {
-        let crashed_copy = directory.crash("cut-image").unwrap();
+    for len in shortest..=full_len {
+        let crashed_copy = directory.copy_as_if_crashed("cut-image").unwrap();
         let last = crashed_copy.files("log").unwrap().pop().unwrap();
         OpenOptions::new().write(true).open(last).unwrap().set_len(len).unwrap();
         let (opened, recovered) = open(&crashed_copy, &config);
@@ -207,10 +207,10 @@ fn retention_deletes_files_and_recovery_restores_the_log_start_offset() {
     let config = config(Some(1_500));
     let directory = Directory::new("retention").unwrap();
     let (mut log, _) = open(&directory, &config);
-    let mut writers = writers(2);
+    let mut random_producers = random_producers(2);
     for step in 0..STEPS {
-        writers.step(&mut log);
-        let crashed_copy = directory.crash("retention-image").unwrap();
+        random_producers.step(&mut log);
+        let crashed_copy = directory.copy_as_if_crashed("retention-image").unwrap();
         let (opened, _) = open(&crashed_copy, &config);
         assert_eq!(aborted_batches(&opened), aborted_batches(&log), "step {step}");
         let (opened, original) = (observed(&opened), observed(&log));

@@ -42,7 +42,7 @@ fn the_next_append_removes_a_partial_batch() {
     let (mut log, _) = Log::open(&config, directory.path(), NOW).unwrap();
     for end in 1..4 {
         log.produce(&batch(&[1], 100).unwrap(), NOW).unwrap();
-        let crashed_copy = directory.crash("part-image").unwrap();
+        let crashed_copy = directory.copy_as_if_crashed("part-image").unwrap();
         let (opened, recovered) = Log::open(&config, crashed_copy.path(), NOW).unwrap();
         assert_eq!((opened.end(), recovered.truncated_bytes), (end, 0));
         let file = directory.files("log").unwrap().pop().unwrap();

@@ -1,4 +1,4 @@
-//! Test helpers that drive a log as a partition does whose leader is its only replica.
+//! Test helpers that drive a log like the leader of a partition with a single replica.
 
 use crate::log::{Log, LogContext, RecoveryStats};
 use crate::records::Codec;
@@ -10,7 +10,7 @@ use std::io;
 use std::path::Path;
 
 /// The last `Produce` version before `transaction.version` 2 (KIP-890).
-const VERSION: i16 = 11;
+const PRODUCE_VERSION: i16 = 11;
 
 pub(crate) fn partition() -> TopicPartition {
     TopicPartition::new("orders", 0)
@@ -79,7 +79,8 @@ impl Log {
         records: &[u8],
         now: Timestamp,
     ) -> Result<Appended, LogError> {
-        let batch = validator.validate_with(records, VERSION, now, &mut Codec(usize::MAX))?;
+        let batch =
+            validator.validate_with(records, PRODUCE_VERSION, now, &mut Codec(usize::MAX))?;
         self.write(Priority::Normal, now, |state, store| {
             // Verification would reject the late retry of a transaction that has ended.
             match state.append(&batch, None, now, &mut *store) {

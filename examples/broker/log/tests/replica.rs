@@ -1,10 +1,10 @@
 //! The log of a replica in a cluster: truncation, leader epochs, a lost tail, and the high
 //! watermark.
 
-use super::crash::{NOW, config, observed, writers};
+use super::crash::{NOW, config, observed, random_producers};
 use super::leader::partition;
-use crate::log::follower::Storage;
-use crate::log::{Compaction, Log, LogContext, LogResources, compact};
+use crate::log::follower::LocalLogStorage;
+use crate::log::{CompactionConfig, Log, LogContext, LogResources, compact};
 use crate::records::tests::one_record;
 use crate::storage::disk::injection;
 use crate::tests::crash::Directory;
@@ -26,10 +26,10 @@ fn open(directory: &Directory) -> Log {
 
 /// Writes a log in `steps` steps, with a new leader epoch after every ten.
 fn write_log(directory: &Directory, seed: u64, steps: i32) -> Log {
-    let (mut log, mut writers) = (open(directory), writers(seed));
+    let (mut log, mut random_producers) = (open(directory), random_producers(seed));
     for step in 0..steps {
         log.state.set_leader_epoch(Some(step / 10));
-        writers.step(&mut log);
+        random_producers.step(&mut log);
     }
     log
 }
@@ -56,23 +56,24 @@ fn snapshots_end_at(directory: &Directory, end: i64) -> bool {
 }
 
 fn truncate(log: &mut Log, end_offset: i64) -> Result<(), ErrorCode> {
-    Storage::new(&mut log.local, Vec::new(), NOW).truncate(end_offset)
+    LocalLogStorage::new(&mut log.local, Vec::new(), NOW).truncate(end_offset)
 }
 
 #[test]
 fn a_truncated_log_equals_a_log_that_never_had_the_records() {
     for seed in super::seed::seeds(2) {
         for steps in (0..40).step_by(3) {
-            let [short, whole] =
+            let [short_directory, whole] =
                 ["short", "long"].map(|it| Directory::new(&format!("truncated-{it}")).unwrap());
-            let (expected, mut log) = (write_log(&short, seed, steps), write_log(&whole, seed, 40));
+            let (expected, mut log) =
+                (write_log(&short_directory, seed, steps), write_log(&whole, seed, 40));
             truncate(&mut log, expected.end()).unwrap();
             let what = format!("seed {seed}, {steps} steps");
             assert!(bytes(&log) == bytes(&expected), "{what}");
             assert!(snapshots_end_at(&whole, expected.end()), "{what}");
             assert_same(&open(&whole), &expected, &what);
             for extension in ["log", "txnindex"] {
-                assert_eq!(files(&whole, extension), files(&short, extension), "{what}");
+                assert_eq!(files(&whole, extension), files(&short_directory, extension), "{what}");
             }
         }
     }
@@ -84,7 +85,7 @@ fn a_crash_in_a_truncation_leaves_a_prefix_of_the_log() {
     let whole = write_log(&directory, 1, 40);
     let end = whole.local.batches.end_below(whole.end() / 3);
     for operations in 0.. {
-        let crashed_copy = directory.crash("truncation-crash-image").unwrap();
+        let crashed_copy = directory.copy_as_if_crashed("truncation-crash-image").unwrap();
         let mut log = open(&crashed_copy);
         injection::crash_after(operations);
         let truncated = truncate(&mut log, end);
@@ -106,7 +107,7 @@ fn a_fully_truncated_log_restarts_at_a_higher_or_lower_offset() {
         let directory = Directory::new("truncated-fully").unwrap();
         let mut log = write_log(&directory, 1, 30);
         log.delete_records(10, NOW).unwrap();
-        Storage::new(&mut log.local, Vec::new(), NOW).truncate_fully(start).unwrap();
+        LocalLogStorage::new(&mut log.local, Vec::new(), NOW).truncate_fully(start).unwrap();
         let mut opened = open(&directory);
         assert_eq!((opened.start(), opened.end()), (start, start));
         assert!(opened.state.producers().is_empty() && opened.leader_epochs().latest().is_none());
@@ -120,24 +121,28 @@ fn recovery_drops_all_state_beyond_a_lost_tail() {
     let directory = Directory::new("lost-tail").unwrap();
     write_log(&directory, 1, 40);
     for steps in 0..40 {
-        let (crashed_copy, short) = (
-            directory.crash("lost-tail-image").unwrap(),
+        let (crashed_copy, short_directory) = (
+            directory.copy_as_if_crashed("lost-tail-image").unwrap(),
             Directory::new("lost-tail-short").unwrap(),
         );
-        let expected = write_log(&short, 1, steps);
-        let (segments, lengths) = (crashed_copy.files("log").unwrap(), files(&short, "log"));
-        let (cut, length) = (lengths.len().saturating_sub(1), lengths.last().map_or(0, Vec::len));
-        let file = OpenOptions::new().write(true).open(&segments[cut]).unwrap();
+        let expected = write_log(&short_directory, 1, steps);
+        let (segments, lengths) =
+            (crashed_copy.files("log").unwrap(), files(&short_directory, "log"));
+        let (last_segment_index, length) =
+            (lengths.len().saturating_sub(1), lengths.last().map_or(0, Vec::len));
+        let file = OpenOptions::new().write(true).open(&segments[last_segment_index]).unwrap();
         let is_whole = file.metadata().unwrap().len() == length as u64;
         file.set_len(length as u64 + if is_whole { 0 } else { 5 }).unwrap();
         if is_whole || steps % 2 == 0 {
-            segments[cut + 1..].iter().for_each(|path| fs::remove_file(path).unwrap());
+            segments[last_segment_index + 1..]
+                .iter()
+                .for_each(|path| fs::remove_file(path).unwrap());
         }
         for _ in 0..2 {
             assert_same(&open(&crashed_copy), &expected, &format!("{steps} steps"));
         }
         assert!(snapshots_end_at(&crashed_copy, expected.end()));
-        assert_eq!(files(&crashed_copy, "txnindex"), files(&short, "txnindex"));
+        assert_eq!(files(&crashed_copy, "txnindex"), files(&short_directory, "txnindex"));
         let epochs =
             fs::read_to_string(crashed_copy.path().join("leader-epoch-checkpoint")).unwrap();
         assert!(
@@ -151,7 +156,7 @@ fn open_unclean(directory: &Directory) -> Log {
     let before = directory.contents();
     Log::open(&replicated(), directory.path(), NOW).unwrap_err();
     assert!(directory.contents() == before);
-    let context = LogContext { is_unclean: true, ..replicated() };
+    let context = LogContext { had_unclean_shutdown: true, ..replicated() };
     Log::open(&context, directory.path(), NOW).unwrap().0
 }
 
@@ -161,15 +166,18 @@ fn an_unclean_replica_ends_at_the_first_batch_with_lost_bytes() {
     let directory = Directory::new("zeroed").unwrap();
     write_log(&directory, 1, 40);
     for steps in 1..40 {
-        let [short, longer] =
+        let [short_directory, longer_directory] =
             ["short", "longer"].map(|it| Directory::new(&format!("zeroed-{it}")).unwrap());
-        let expected = write_log(&short, 1, steps);
-        let size = bytes(&write_log(&longer, 1, steps + 1)).len() - bytes(&expected).len();
+        let expected = write_log(&short_directory, 1, steps);
+        let size =
+            bytes(&write_log(&longer_directory, 1, steps + 1)).len() - bytes(&expected).len();
         if size == 0 {
             continue;
         }
-        let (crashed_copy, segments) =
-            (directory.crash("zeroed-image").unwrap(), files(&longer, "log"));
+        let (crashed_copy, segments) = (
+            directory.copy_as_if_crashed("zeroed-image").unwrap(),
+            files(&longer_directory, "log"),
+        );
         let path = crashed_copy.files("log").unwrap().swap_remove(segments.len() - 1);
         let (mut content, start) =
             (fs::read(&path).unwrap(), segments.last().unwrap().len() - size);
@@ -249,7 +257,7 @@ fn retention_stops_at_the_high_watermark() {
 #[test]
 fn compaction_stops_at_the_high_watermark_and_keeps_the_epochs() {
     let (directory, mut context) = (Directory::new("compacted-replica").unwrap(), replicated());
-    context.config.compaction = Some(Compaction {
+    context.config.compaction = Some(CompactionConfig {
         min_dirty_ratio: 0.0,
         min_lag_ms: 0,
         max_lag_ms: 1,

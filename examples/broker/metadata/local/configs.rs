@@ -3,7 +3,7 @@
 use super::{LocalController, NODE_ID};
 use crate::api_error::ApiError;
 use crate::config::alter::AlterConfigOp;
-use crate::config::definitions::{DEFINITIONS, Definition};
+use crate::config::definitions::{ConfigDefinition, DEFINITIONS};
 use crate::config::resource::{BROKER, GROUP, TOPIC, check_broker, group_configs};
 use crate::config::{ConfigOverrides, TopicConfig, group};
 use kafka_coordination::{ErrorCode, TopicName};
@@ -11,7 +11,7 @@ use kafka_protocol::protocol::StrBytes;
 use std::collections::HashSet;
 
 /// The changes that a request makes to one resource.
-pub(crate) struct Alteration {
+pub(crate) struct ResourceConfigChanges {
     pub(crate) kind: i8,
     pub(crate) name: StrBytes,
     /// The name, operation and value of each altered config.
@@ -29,7 +29,7 @@ const SUBTRACT: i8 = 3;
 /// Changes the configs of one resource.
 pub(crate) fn alter(
     local: &LocalController,
-    resource: &Alteration,
+    resource: &ResourceConfigChanges,
     validate_only: bool,
 ) -> Result<(), ApiError> {
     let invalid = |reason: String| ApiError::of(ErrorCode::InvalidRequest, &reason);
@@ -83,7 +83,7 @@ pub(crate) fn alter(
 }
 
 /// Rejects duplicate keys and missing values, for any type of resource.
-fn check_changes(resource: &Alteration) -> Result<(), String> {
+fn check_changes(resource: &ResourceConfigChanges) -> Result<(), String> {
     let mut names = HashSet::new();
     if !resource.changes.iter().all(|(name, ..)| names.insert(name)) {
         return Err("Error due to duplicate config keys".to_owned());
@@ -102,7 +102,7 @@ fn check_changes(resource: &Alteration) -> Result<(), String> {
 /// The configs of a topic after the changes.
 fn altered_topic_config(
     local: &LocalController,
-    resource: &Alteration,
+    resource: &ResourceConfigChanges,
     overrides: &ConfigOverrides,
 ) -> Result<TopicConfig, ApiError> {
     let overrides = apply_changes(local, DEFINITIONS, resource, overrides)?;
@@ -113,7 +113,7 @@ fn altered_topic_config(
 /// The configs of a group after the changes.
 fn altered_group_configs(
     local: &LocalController,
-    resource: &Alteration,
+    resource: &ResourceConfigChanges,
     overrides: &ConfigOverrides,
 ) -> Result<ConfigOverrides, ApiError> {
     let overrides = apply_changes(local, group::DEFINITIONS, resource, overrides)?;
@@ -124,8 +124,8 @@ fn altered_group_configs(
 /// Returns the overrides with the changes applied, without validating the values.
 fn apply_changes(
     local: &LocalController,
-    definitions: &'static [Definition],
-    resource: &Alteration,
+    definitions: &'static [ConfigDefinition],
+    resource: &ResourceConfigChanges,
     overrides: &ConfigOverrides,
 ) -> Result<ConfigOverrides, ApiError> {
     let invalid = |reason: String| ApiError::of(ErrorCode::InvalidConfig, &reason);

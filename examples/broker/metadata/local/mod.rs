@@ -34,9 +34,9 @@ const FEATURES: &[(&str, i16)] =
     &[("group.version", 1), ("streams.version", 1), ("transaction.version", 2)];
 
 /// The size limit for all group configs: enough for about 20,000 groups with one config each.
-const MAX_GROUP_CONFIGS: usize = 4 << 20;
+const MAX_GROUP_CONFIG_BYTES: usize = 4 << 20;
 /// The memory overhead that is counted for each group config, in addition to its name and value.
-const CONFIG_OVERHEAD: usize = 128;
+const CONFIG_OVERHEAD_BYTES: usize = 128;
 
 /// The source of a single node's metadata.
 #[derive(Debug)]
@@ -109,14 +109,14 @@ impl LocalController {
         &self.publisher.defaults
     }
 
-    /// Calls `decide` with the current topics, and creates or updates the topic that it returns.
+    /// Calls `build_topic` with the current topics, and creates or updates the topic it returns.
     fn put_topic<E: From<ErrorCode>>(
         &self,
-        decide: impl FnOnce(&Topics) -> Result<(TopicId, StoredTopic), E>,
+        build_topic: impl FnOnce(&Topics) -> Result<(TopicId, StoredTopic), E>,
     ) -> Result<(), E> {
         let mut state = lock(&self.state);
         let topics = self.topics();
-        let (id, topic) = decide(&topics)?;
+        let (id, topic) = build_topic(&topics)?;
         let before = topics.by_id(id).map(|topic| &**topic);
         let additional = topic_memory(topic.partitions, &topic.configs)
             .saturating_sub(before.map_or(0, Topic::memory));
@@ -137,22 +137,22 @@ impl LocalController {
 
     /// Creates a topic without config overrides, or an internal topic with Kafka's overrides.
     pub(crate) fn create_topic(&self, name: &str, partitions: i32) -> Result<TopicId, ErrorCode> {
-        self.create_topic_with(name, partitions, config::internal_topic_overrides(name))
+        self.create_topic_with_configs(name, partitions, config::internal_topic_overrides(name))
     }
 
     /// Creates a topic with configs that the caller has validated.
-    pub(crate) fn create_topic_with(
+    pub(crate) fn create_topic_with_configs(
         &self,
         name: &str,
         partitions: i32,
         configs: ConfigOverrides,
     ) -> Result<TopicId, ErrorCode> {
         let id = TopicId::from_u128(SystemRandom::new().next_u128());
-        self.create_topic_as(id, name, partitions, configs).map(|()| id)
+        self.create_topic_with_id(id, name, partitions, configs).map(|()| id)
     }
 
     /// Creates a topic with this id.
-    pub(crate) fn create_topic_as(
+    pub(crate) fn create_topic_with_id(
         &self,
         id: TopicId,
         name: &str,
@@ -160,7 +160,7 @@ impl LocalController {
         configs: ConfigOverrides,
     ) -> Result<(), ErrorCode> {
         self.put_topic(|topics| {
-            let partitions = topics.check_new(name, partitions)?;
+            let partitions = topics.check_new_topic(name, partitions)?;
             Ok::<_, ErrorCode>((id, StoredTopic { name: name.to_owned(), partitions, configs }))
         })?;
         info!(topic = %name, partitions, "topic created");
@@ -168,11 +168,11 @@ impl LocalController {
     }
 
     /// Adds partitions to a topic, up to this count.
-    pub(crate) fn grow_topic(&self, name: &str, partitions: i32) -> Result<(), ErrorCode> {
+    pub(crate) fn add_partitions(&self, name: &str, partitions: i32) -> Result<(), ErrorCode> {
         self.put_topic(|topics| {
             let old = topics.by_name(name).ok_or(ErrorCode::UnknownTopicOrPartition)?;
             let (partitions, configs) =
-                (topics.check_growth(old, partitions)?, old.config.overrides().clone());
+                (topics.check_added_partitions(old, partitions)?, old.config.overrides().clone());
             Ok((old.id, StoredTopic { name: name.to_owned(), partitions, configs }))
         })
     }
@@ -228,7 +228,7 @@ impl LocalController {
         let after = change(&before)?;
         let bytes = state.group_config_bytes - group_config_bytes(group_id, &before)
             + group_config_bytes(group_id, &after);
-        if bytes > MAX_GROUP_CONFIGS.max(state.group_config_bytes) {
+        if bytes > MAX_GROUP_CONFIG_BYTES.max(state.group_config_bytes) {
             let message = "The configs of all groups together may not exceed 4 MiB.";
             return Err(ApiError::new(ErrorCode::PolicyViolation, message));
         }
@@ -265,7 +265,7 @@ impl State {
 
 fn group_config_bytes(group_id: &str, configs: &ConfigOverrides) -> usize {
     let bytes = |(name, value): (&String, &String)| name.len() + value.len();
-    configs.iter().map(|config| CONFIG_OVERHEAD + group_id.len() + bytes(config)).sum()
+    configs.iter().map(|config| CONFIG_OVERHEAD_BYTES + group_id.len() + bytes(config)).sum()
 }
 
 /// The records that create a topic, or change it from `before`.

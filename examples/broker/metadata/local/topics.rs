@@ -42,10 +42,10 @@ pub(crate) fn create(
         other => ApiError::of(other, &other.name()),
     };
     let id = if validate_only {
-        local.topics().check_new(name, partitions).map_err(to_api_error)?;
+        local.topics().check_new_topic(name, partitions).map_err(to_api_error)?;
         TopicId::ZERO
     } else {
-        local.create_topic_with(name, partitions, overrides).map_err(to_api_error)?
+        local.create_topic_with_configs(name, partitions, overrides).map_err(to_api_error)?
     };
     Ok((id, partitions, topic_config))
 }
@@ -126,7 +126,7 @@ fn validate_assignment(requested: &CreatableTopic) -> Result<i32, ApiError> {
 }
 
 /// Adds partitions to a topic.
-pub(crate) fn grow(
+pub(crate) fn create_partitions(
     local: &LocalController,
     requested: &CreatePartitionsTopic,
     validate_only: bool,
@@ -149,12 +149,13 @@ pub(crate) fn grow(
             return Err(ApiError::of(ErrorCode::InvalidPartitions, &message));
         }
     }
-    let more = topics.check_growth(topic, count).map_err(to_api_error)? - before;
+    let added_partitions =
+        topics.check_added_partitions(topic, count).map_err(to_api_error)? - before;
     if let Some(assignments) = &requested.assignments {
         let assigned = assignments.len();
-        if assigned != more {
+        if assigned != added_partitions {
             let message = format_args!(
-                "Attempted to add {more} additional partition(s), but only {assigned} assignment(s) were specified."
+                "Attempted to add {added_partitions} additional partition(s), but only {assigned} assignment(s) were specified."
             );
             return Err(ApiError::of(ErrorCode::InvalidReplicaAssignment, &message));
         }
@@ -166,5 +167,5 @@ pub(crate) fn grow(
     if validate_only {
         return Ok(());
     }
-    local.grow_topic(&requested.name, count).map_err(to_api_error)
+    local.add_partitions(&requested.name, count).map_err(to_api_error)
 }

@@ -66,7 +66,7 @@ impl Consumer {
         .await
     }
 
-    pub(super) async fn join_matching(&mut self, regex: &'static str) -> Result<i16, Failure> {
+    pub(super) async fn join_with_regex(&mut self, regex: &'static str) -> Result<i16, Failure> {
         let regex = Some(StrBytes::from_static_str(regex));
         let request = self.request().with_subscribed_topic_regex(regex);
         self.send(
@@ -110,7 +110,7 @@ impl Consumer {
     ) -> Result<(i16, i16), Failure> {
         let group = StrBytes::from_static_str(self.group);
         let partition = OffsetCommitRequestPartition::default().with_committed_offset(7);
-        let committed = OffsetCommitRequestTopic::default()
+        let commit_topic = OffsetCommitRequestTopic::default()
             .with_name(topic.name.clone().into())
             .with_partitions(vec![partition]);
         // With a negative epoch, the requests use an unknown member id.
@@ -119,10 +119,10 @@ impl Consumer {
             .with_group_id(group.clone().into())
             .with_member_id(id.clone())
             .with_generation_id_or_member_epoch(epoch)
-            .with_topics(vec![committed]);
+            .with_topics(vec![commit_topic]);
         let response = self.client.call(9, &commit).await?;
         let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
-        let committed = partitions.next().ok_or("no partition")?.error_code;
+        let commit_error = partitions.next().ok_or("no partition")?.error_code;
 
         let requested = OffsetFetchRequestTopics::default()
             .with_name(topic.name.clone().into())
@@ -132,9 +132,9 @@ impl Consumer {
             .with_member_id(Some(id))
             .with_member_epoch(epoch)
             .with_topics(Some(vec![requested]));
-        let read = OffsetFetchRequest::default().with_groups(vec![requested]);
-        let response = self.client.call(9, &read).await?;
-        let read = response.groups.first().ok_or("no group")?.error_code;
-        Ok((committed, read))
+        let fetch = OffsetFetchRequest::default().with_groups(vec![requested]);
+        let response = self.client.call(9, &fetch).await?;
+        let fetch_error = response.groups.first().ok_or("no group")?.error_code;
+        Ok((commit_error, fetch_error))
     }
 }

@@ -4,6 +4,10 @@ use super::consumer::Consumer;
 use crate::self_test::client::{Client, Failure, TestTopic};
 use crate::self_test::member::Member;
 use crate::self_test::{Checks, TestBroker};
+use crate::tests::error_codes::{
+    GROUP_ID_NOT_FOUND, INCONSISTENT_GROUP_PROTOCOL, INVALID_REGULAR_EXPRESSION, INVALID_REQUEST,
+    STALE_MEMBER_EPOCH, UNKNOWN_MEMBER_ID,
+};
 use kafka_coordination::ErrorCode;
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::{
@@ -20,7 +24,7 @@ pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
     let mut one = Consumer::connect(test_broker.address, "next", "one").await?;
     let mut other = Consumer::connect(test_broker.address, "next", "other").await?;
     one.join(&["assigned", "later"]).await?;
-    checks.equal(one.partition_count(), 4, "the first member is assigned everything");
+    checks.equal(one.partition_count(), 4, "the first member is assigned all partitions");
     other.join(&["assigned", "later"]).await?;
     reconcile([&mut one, &mut other], |counts| counts == [2, 2]).await?;
     checks.equal(
@@ -31,16 +35,24 @@ pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
 
     topic_changes(checks, test_broker, &mut client, &topic, [&mut one, &mut other]).await?;
     describe_and_list(checks, &mut client).await?;
-    offsets(checks, &topic, &mut one).await?;
+    member_epoch_validation(checks, &topic, &mut one).await?;
 
     let mut classic = Member::connect(test_broker.address, "next").await?;
-    checks.equal(classic.join().await?.error_code, 23, "a classic member cannot join: 23");
+    checks.equal(
+        classic.join().await?.error_code,
+        INCONSISTENT_GROUP_PROTOCOL,
+        "a classic member cannot join",
+    );
     checks.equal(other.leave().await?, 0, "a member leaves");
     reconcile([&mut one], |counts| counts == [9]).await?;
     checks.equal(one.partition_count(), 9, "the remaining member gets all partitions");
     checks.equal(one.leave().await?, 0, "the last member leaves");
-    checks.equal(one.heartbeat().await?, 25, "a heartbeat after leaving gets UNKNOWN_MEMBER_ID");
-    regexes(checks, test_broker, &mut client).await
+    checks.equal(
+        one.heartbeat().await?,
+        UNKNOWN_MEMBER_ID,
+        "a heartbeat after leaving gets UNKNOWN_MEMBER_ID",
+    );
+    regex_subscriptions(checks, test_broker, &mut client).await
 }
 
 /// Sends heartbeats until the members' partition counts satisfy `is_expected` and their epochs are
@@ -78,13 +90,21 @@ async fn rejected_heartbeats(checks: &mut Checks, test_broker: &TestBroker) -> R
         unknown_member.version = version;
         unknown_member.epoch = 1;
         let code = unknown_member.heartbeat().await?;
-        checks.equal(code, 69, format_args!("ConsumerGroupHeartbeat {version}, unknown group: 69"));
+        checks.equal(
+            code,
+            GROUP_ID_NOT_FOUND,
+            format_args!("ConsumerGroupHeartbeat {version}, unknown group"),
+        );
         unknown_member.id = StrBytes::default();
         unknown_member.epoch = 0;
         let code = unknown_member.join(&["any"]).await?;
         // In version 0 the broker generates the member id.
-        let expected = if version == 0 { 0 } else { 42 };
-        checks.equal(code, expected, format_args!("version {version} without an id: {expected}"));
+        let expected = if version == 0 { 0 } else { INVALID_REQUEST };
+        checks.equal(
+            code,
+            expected,
+            format_args!("version {version} without a member id: {expected}"),
+        );
         if code == 0 {
             unknown_member.leave().await?;
         }
@@ -93,7 +113,7 @@ async fn rejected_heartbeats(checks: &mut Checks, test_broker: &TestBroker) -> R
     classic.join().await?;
     let mut unknown_member = Consumer::connect(test_broker.address, "classic", "stranger").await?;
     let code = unknown_member.join(&["any"]).await?;
-    checks.equal(code, 69, "a KIP-848 member cannot join a classic group: 69");
+    checks.equal(code, GROUP_ID_NOT_FOUND, "a KIP-848 member cannot join a classic group");
     classic.leave().await?;
     Ok(())
 }
@@ -106,11 +126,11 @@ async fn topic_changes(
     topic: &TestTopic,
     mut members: [&mut Consumer; 2],
 ) -> Result<(), Failure> {
-    let counts = || test_broker.broker.state_stats().groups;
-    let before = counts();
+    let group_stats = || test_broker.broker.state_stats().groups;
+    let before = group_stats();
     client.create("unrelated", 1).await?;
     heartbeat(&mut members).await?;
-    let after = counts();
+    let after = group_stats();
     checks.equal(
         (after.epochs, after.comparisons),
         (before.epochs, before.comparisons),
@@ -124,7 +144,7 @@ async fn topic_changes(
         .bump_partition_epochs(topic.id)
         .map_err(ErrorCode::name)?;
     heartbeat(&mut members).await?;
-    let after = counts();
+    let after = group_stats();
     checks.equal(
         (after.epochs, after.comparisons),
         (before.epochs, before.comparisons),
@@ -144,17 +164,17 @@ async fn topic_changes(
         (3, 3),
         "new partitions are assigned",
     );
-    checks.equal(counts().epochs, before.epochs + 1, "the group epoch is bumped once");
+    checks.equal(group_stats().epochs, before.epochs + 1, "the group epoch is bumped once");
 
     client.create("later", 3).await?;
     reconcile([&mut *one, &mut *other], |[one, other]| one.max(other) == 5 && one + other == 9)
         .await?;
-    let shares = (
+    let max_and_total = (
         one.partition_count().max(other.partition_count()),
         one.partition_count() + other.partition_count(),
     );
-    checks.equal(shares, (5, 9), "a subscribed topic is assigned once it is created");
-    checks.equal(counts().epochs, before.epochs + 2, "the group epoch is bumped once more");
+    checks.equal(max_and_total, (5, 9), "a subscribed topic is assigned once it is created");
+    checks.equal(group_stats().epochs, before.epochs + 2, "the group epoch is bumped once more");
     checks.equal(one.epoch, other.epoch, "both members have the same epoch");
     Ok(())
 }
@@ -165,12 +185,12 @@ async fn describe_and_list(checks: &mut Checks, client: &mut Client) -> Result<(
         let request = ConsumerGroupDescribeRequest::default()
             .with_group_ids(vec![name.clone().into(), StrBytes::from_static_str("no").into()]);
         let response = client.call(version, &request).await?;
-        let ok = matches!(&*response.groups, [next, none]
-            if &*next.group_state == "Stable"
-                && next.members.len() == 2
-                && next.group_epoch == next.assignment_epoch
-                && next.members.iter().all(|member| member.assignment == member.target_assignment)
-                && none.error_code == 69);
+        let ok = matches!(&*response.groups, [group, missing]
+            if &*group.group_state == "Stable"
+                && group.members.len() == 2
+                && group.group_epoch == group.assignment_epoch
+                && group.members.iter().all(|member| member.assignment == member.target_assignment)
+                && missing.error_code == GROUP_ID_NOT_FOUND);
         checks.that(ok, format_args!("ConsumerGroupDescribe {version} shows the group"));
     }
     let consumers =
@@ -182,7 +202,7 @@ async fn describe_and_list(checks: &mut Checks, client: &mut Client) -> Result<(
     Ok(())
 }
 
-async fn offsets(
+async fn member_epoch_validation(
     checks: &mut Checks,
     topic: &TestTopic,
     member: &mut Consumer,
@@ -192,17 +212,21 @@ async fn offsets(
         (epoch, (0, 0), "a member commits offsets and reads them"),
         (
             epoch - 1,
-            (0, 113),
-            "with a stale epoch it can commit its partitions, but not fetch: 0, 113",
+            (0, STALE_MEMBER_EPOCH),
+            "with a stale epoch it can commit its partitions, but not fetch offsets",
         ),
-        (-1, (25, 25), "an unknown member does neither: 25"),
+        (
+            -1,
+            (UNKNOWN_MEMBER_ID, UNKNOWN_MEMBER_ID),
+            "an unknown member can neither commit nor fetch offsets",
+        ),
     ] {
         checks.equal(member.commit_and_fetch(topic, epoch).await?, codes, what);
     }
     Ok(())
 }
 
-async fn regexes(
+async fn regex_subscriptions(
     checks: &mut Checks,
     test_broker: &TestBroker,
     client: &mut Client,
@@ -210,10 +234,14 @@ async fn regexes(
     client.create("regex-one", 2).await?;
     client.create("regex-two", 2).await?;
     let mut member = Consumer::connect(test_broker.address, "matching", "one").await?;
-    checks.equal(member.join_matching("regex-(").await?, 128, "an invalid regex is rejected: 128");
-    checks.equal(member.join_matching("regex-.*").await?, 0, "a valid regex is accepted");
+    checks.equal(
+        member.join_with_regex("regex-(").await?,
+        INVALID_REGULAR_EXPRESSION,
+        "an invalid regex is rejected",
+    );
+    checks.equal(member.join_with_regex("regex-.*").await?, 0, "a valid regex is accepted");
     reconcile([&mut member], |counts| counts == [4]).await?;
-    checks.equal(member.partition_count(), 4, "and its topics are assigned");
+    checks.equal(member.partition_count(), 4, "the matching topics are assigned");
     member.leave().await?;
     Ok(())
 }

@@ -3,6 +3,10 @@
 use crate::self_test::client::{Client, Failure, TestTopic};
 use crate::self_test::member::Member;
 use crate::self_test::{Checks, TestBroker};
+use crate::tests::error_codes::{
+    ILLEGAL_GENERATION, OFFSET_METADATA_TOO_LARGE, REBALANCE_IN_PROGRESS, UNKNOWN_MEMBER_ID,
+    UNKNOWN_TOPIC_OR_PARTITION,
+};
 use kafka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
@@ -14,7 +18,7 @@ use kafka_protocol::protocol::StrBytes;
 
 const GROUP: &str = "committing";
 
-/// Partition, offset and error.
+/// The index, committed offset and error code of each partition.
 type FetchedOffsets = Vec<(i32, i64, i16)>;
 
 pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Failure> {
@@ -25,8 +29,8 @@ pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
         let committed = commit(&mut client, version, &commit_request(&topic, offset)).await?;
         checks.equal(
             committed,
-            vec![0, 12, 3],
-            format_args!("OffsetCommit {version} without members: stored, too long, no partition"),
+            vec![0, OFFSET_METADATA_TOO_LARGE, UNKNOWN_TOPIC_OR_PARTITION],
+            format_args!("OffsetCommit {version} to an empty group: an error code per partition"),
         );
         let fetched = fetch_offsets(&mut client, 9, Some(&topic)).await?;
         checks.equal(
@@ -36,9 +40,9 @@ pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
         );
     }
     for version in 1..=9 {
-        let some = fetch_offsets(&mut client, version, Some(&topic)).await?;
+        let fetched = fetch_offsets(&mut client, version, Some(&topic)).await?;
         checks.equal(
-            some,
+            fetched,
             vec![(0, 9, 0), (1, -1, 0)],
             format_args!("OffsetFetch {version} returns each partition once"),
         );
@@ -51,7 +55,7 @@ pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
             format_args!("OffsetFetch {version} returns all offsets"),
         );
     }
-    members(checks, test_broker, &topic).await?;
+    commits_by_members(checks, test_broker, &topic).await?;
 
     let delete = DeleteTopicsRequest::default().with_topic_names(vec![topic.name.clone().into()]);
     client.call(5, &delete).await?;
@@ -64,7 +68,7 @@ pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
 }
 
 /// In a non-empty group only members may commit, with the current generation.
-async fn members(
+async fn commits_by_members(
     checks: &mut Checks,
     test_broker: &TestBroker,
     topic: &TestTopic,
@@ -75,12 +79,12 @@ async fn members(
     let from_member = request.clone().with_member_id(member.id.clone());
     let first = |codes: Vec<i16>| codes.first().copied();
     for (what, request, code) in [
-        ("an unknown member cannot commit", request, 25),
-        ("a member cannot commit without its generation", from_member.clone(), 22),
+        ("an unknown member cannot commit", request, UNKNOWN_MEMBER_ID),
+        ("a member cannot commit without its generation", from_member.clone(), ILLEGAL_GENERATION),
         (
             "a member cannot commit before SyncGroup",
             from_member.clone().with_generation_id_or_member_epoch(1),
-            27,
+            REBALANCE_IN_PROGRESS,
         ),
     ] {
         let codes = commit(&mut member.client, 9, &request).await?;
@@ -93,7 +97,7 @@ async fn members(
     checks.equal(first(codes), Some(0), "a member commits");
     member.leave().await?;
     let codes = commit(&mut member.client, 9, &request).await?;
-    checks.equal(first(codes), Some(25), "a member that has left cannot commit");
+    checks.equal(first(codes), Some(UNKNOWN_MEMBER_ID), "a member that has left cannot commit");
     Ok(())
 }
 
@@ -104,9 +108,12 @@ fn commit_request(topic: &TestTopic, offset: i64) -> OffsetCommitRequest {
             .with_partition_index(index)
             .with_committed_offset(offset)
     };
-    let long = StrBytes::from_string("m".repeat(4_097));
-    let partitions =
-        vec![partition(0), partition(1).with_committed_metadata(Some(long)), partition(2)];
+    let oversized_metadata = StrBytes::from_string("m".repeat(4_097));
+    let partitions = vec![
+        partition(0),
+        partition(1).with_committed_metadata(Some(oversized_metadata)),
+        partition(2),
+    ];
     let topic = OffsetCommitRequestTopic::default()
         .with_name(topic.name.clone().into())
         .with_partitions(partitions);
@@ -144,8 +151,7 @@ async fn fetch_offsets(
         let request = OffsetFetchRequest::default().with_group_id(group.into()).with_topics(topics);
         let response = client.call(version, &request).await?;
         let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
-        let fetched =
-            partitions.map(|one| (one.partition_index, one.committed_offset, one.error_code));
+        let fetched = partitions.map(|it| (it.partition_index, it.committed_offset, it.error_code));
         return Ok(fetched.collect());
     }
     let topics = topic.map(|topic| {
@@ -158,6 +164,6 @@ async fn fetch_offsets(
     let response = client.call(version, &request).await?;
     let topics = response.groups.iter().flat_map(|group| &group.topics);
     let partitions = topics.flat_map(|topic| &topic.partitions);
-    let fetched = partitions.map(|one| (one.partition_index, one.committed_offset, one.error_code));
+    let fetched = partitions.map(|it| (it.partition_index, it.committed_offset, it.error_code));
     Ok(fetched.collect())
 }

@@ -9,7 +9,7 @@ use crate::self_test::member::Member;
 use crate::self_test::transactional::TransactionalProducer;
 use crate::self_test::{Checks, TestBroker};
 use crate::tests::crash::Directory;
-use kafka_coordination::ErrorCode;
+use crate::tests::error_codes::{GROUP_ID_NOT_FOUND, NON_EMPTY_GROUP, UNSTABLE_OFFSET_COMMIT};
 use kafka_protocol::messages::offset_delete_request::{
     OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
 };
@@ -23,7 +23,6 @@ use tokio::task::JoinHandle;
 /// A group whose offsets are committed in transactions.
 const TXN_GROUP: &str = "paying";
 const MINUTE_MS: i32 = 60_000;
-const UNSTABLE_OFFSET_COMMIT: i16 = ErrorCode::UnstableOffsetCommit.code();
 /// The offset and error code of a partition without a committed offset.
 const NO_OFFSET: (i64, i16) = (-1, 0);
 
@@ -53,7 +52,7 @@ pub(super) async fn check(checks: &mut Checks) -> Result<(), Failure> {
     let (_, error) = fetch_offset(&mut client, TXN_GROUP, &topic, true).await?;
     checks.equal(error, UNSTABLE_OFFSET_COMMIT, "require_stable gets UNSTABLE_OFFSET_COMMIT");
 
-    let open_txn_copy = directory.crash("groups-open")?;
+    let open_txn_copy = directory.copy_as_if_crashed("groups-open")?;
     server.abort();
     let (test_broker, server) = start(&open_txn_copy).await?;
     let mut client = Client::connect(test_broker.address).await?;
@@ -70,7 +69,7 @@ pub(super) async fn check(checks: &mut Checks) -> Result<(), Failure> {
     checks.equal(
         fetch_offset(&mut client, "stored-next", &topic, false).await?,
         (7, 0),
-        "and its offsets",
+        "its committed offset survives the crash",
     );
 
     producer.reconnect(test_broker.address).await?;
@@ -80,9 +79,9 @@ pub(super) async fn check(checks: &mut Checks) -> Result<(), Failure> {
     let mut producer = producer.with_transaction_v2();
     producer.commit_offset(TXN_GROUP, &topic, 9).await?;
     checks.equal(producer.end(false).await?, 0, "the next transaction is aborted");
-    let ended_txn_copy = open_txn_copy.crash("groups-ended")?;
+    let aborted_txn_copy = open_txn_copy.copy_as_if_crashed("groups-ended")?;
     server.abort();
-    let (test_broker, server) = start(&ended_txn_copy).await?;
+    let (test_broker, server) = start(&aborted_txn_copy).await?;
     let mut client = Client::connect(test_broker.address).await?;
     let committed = fetch_offset(&mut client, TXN_GROUP, &topic, true).await?;
     checks.equal(committed, (7, 0), "the abort leaves the committed offset unchanged");
@@ -110,7 +109,11 @@ async fn delete_offsets_and_groups(
         .with_group_id(StrBytes::from_static_str(TXN_GROUP).into())
         .with_topics(vec![request_topic]);
     checks.equal(client.call(0, &request).await?.error_code, 0, "an offset is deleted");
-    checks.equal(fetch_offset(client, TXN_GROUP, topic, false).await?, NO_OFFSET, "and is gone");
+    checks.equal(
+        fetch_offset(client, TXN_GROUP, topic, false).await?,
+        NO_OFFSET,
+        "the deleted offset is not returned",
+    );
     let names = ["stored-classic", "stored-next", "absent"];
     let names = names.map(|name| StrBytes::from_static_str(name).into());
     let request = DeleteGroupsRequest::default().with_groups_names(names.into());
@@ -119,7 +122,7 @@ async fn delete_offsets_and_groups(
         let errors: Vec<_> = response.results.iter().map(|result| result.error_code).collect();
         checks.equal(
             errors,
-            vec![68, 68, 69],
+            vec![NON_EMPTY_GROUP, NON_EMPTY_GROUP, GROUP_ID_NOT_FOUND],
             format_args!("DeleteGroups {version} deletes no group with members"),
         );
     }

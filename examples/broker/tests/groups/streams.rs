@@ -1,7 +1,7 @@
 //! A streams group: its internal topics, and the description of its topology.
 //!
-//! The crate decodes no responses of these APIs, so the checks look for their fields as bytes.
-//! `tests/clients` runs Kafka Streams itself.
+//! The crate has no decoder for the responses of these APIs, so the checks search their bytes.
+//! `tests/clients` tests with the real Kafka Streams client.
 
 use super::super::client::{Client, Failure};
 use super::super::{Checks, TestBroker};
@@ -40,7 +40,7 @@ pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
     let reason = b"; Creation failed: replicated-changelog (";
     let failed =
         repeat_until(client, || heartbeat("replicated", 0, 3), |it| contains(it, reason)).await;
-    checks.that(failed.is_ok(), "an application learns why its changelog is not created");
+    checks.that(failed.is_ok(), "the heartbeat reports why the topic creation failed");
 
     let mut update = DescriptionUpdateRequest::default();
     (update.group_id, update.member_id) = ("words".into(), "member".into());
@@ -52,7 +52,7 @@ pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
     let mut describe = DescribeRequest::default();
     (describe.group_ids, describe.include_topology_description) = (vec!["words".into()], true);
     let response = call(client, StreamsRequest::Describe(describe)).await?;
-    checks.that(contains(&response, &description), "and StreamsGroupDescribe returns it");
+    checks.that(contains(&response, &description), "StreamsGroupDescribe returns the description");
 
     let delete = DeleteGroupsRequest::default().with_groups_names(vec![GroupId("words".into())]);
     call(client, heartbeat("words", -1, 1)).await?;
@@ -102,7 +102,7 @@ async fn repeat_until(
     request: impl Fn() -> StreamsRequest,
     is_expected: impl Fn(&[u8]) -> bool,
 ) -> Result<(), Failure> {
-    let repeated = async {
+    let poll = async {
         loop {
             let response = call(client, request()).await?;
             if response.get(ERROR_CODE_RANGE) == Some(&[0, 0]) && is_expected(&response) {
@@ -111,9 +111,9 @@ async fn repeat_until(
             sleep(Duration::from_millis(10)).await;
         }
     };
-    timeout(Duration::from_secs(30), repeated).await?
+    timeout(Duration::from_secs(30), poll).await?
 }
 
-fn contains(bytes: &[u8], part: &[u8]) -> bool {
-    bytes.windows(part.len()).any(|window| window == part)
+fn contains(bytes: &[u8], needle: &[u8]) -> bool {
+    bytes.windows(needle.len()).any(|window| window == needle)
 }

@@ -3,6 +3,7 @@
 use super::samples;
 use crate::self_test::client::{Client, Failure};
 use crate::self_test::{Checks, TestBroker};
+use crate::tests::error_codes::{INVALID_GROUP_ID, INVALID_SESSION_TIMEOUT, UNKNOWN_MEMBER_ID};
 use crate::tests::malformed::name;
 use kafka_protocol::messages::leave_group_request::MemberIdentity;
 use kafka_protocol::messages::{
@@ -11,16 +12,20 @@ use kafka_protocol::messages::{
 
 pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Result<(), Failure> {
     let mut client = Client::connect(test_broker.address).await?;
-    coordinator(checks, test_broker, &mut client).await?;
+    find_coordinator(checks, test_broker, &mut client).await?;
     for version in 0..=9 {
-        for (timeout, error) in [(10_000, 25), (1, 26), (i32::MAX, 26)] {
+        for (timeout, error) in [
+            (10_000, UNKNOWN_MEMBER_ID),
+            (1, INVALID_SESSION_TIMEOUT),
+            (i32::MAX, INVALID_SESSION_TIMEOUT),
+        ] {
             let request = samples::join(version).with_session_timeout_ms(timeout);
             let response = client.call(version, &request).await?;
             checks.equal(
                 response.error_code,
                 error,
                 format_args!(
-                    "JoinGroup {version} of an unknown member with a session of {timeout} ms"
+                    "JoinGroup {version} of an unknown member with session timeout {timeout} ms"
                 ),
             );
         }
@@ -28,7 +33,11 @@ pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
             .with_session_timeout_ms(10_000)
             .with_group_id(kafka_protocol::messages::GroupId::default());
         let code = client.call(version, &without_group_id).await?.error_code;
-        checks.equal(code, 24, format_args!("JoinGroup {version} with an empty group id"));
+        checks.equal(
+            code,
+            INVALID_GROUP_ID,
+            format_args!("JoinGroup {version} with an empty group id"),
+        );
     }
     for version in 0..=5 {
         let protocol = (version >= 5).then(name);
@@ -38,13 +47,21 @@ pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
             .with_protocol_type(protocol.clone())
             .with_protocol_name(protocol);
         let code = client.call(version, &request).await?.error_code;
-        checks.equal(code, 25, format_args!("SyncGroup {version} of an unknown member"));
+        checks.equal(
+            code,
+            UNKNOWN_MEMBER_ID,
+            format_args!("SyncGroup {version} of an unknown member"),
+        );
     }
     for version in 0..=4 {
         let request =
             HeartbeatRequest::default().with_group_id(name().into()).with_member_id(name());
         let code = client.call(version, &request).await?.error_code;
-        checks.equal(code, 25, format_args!("Heartbeat {version} of an unknown member"));
+        checks.equal(
+            code,
+            UNKNOWN_MEMBER_ID,
+            format_args!("Heartbeat {version} of an unknown member"),
+        );
     }
     for version in 0..=5 {
         let request = LeaveGroupRequest::default().with_group_id(name().into());
@@ -58,12 +75,16 @@ pub(super) async fn check(checks: &mut Checks, test_broker: &TestBroker) -> Resu
                 _ => -1,
             }
         };
-        checks.equal(code, 25, format_args!("LeaveGroup {version} of unknown members"));
+        checks.equal(
+            code,
+            UNKNOWN_MEMBER_ID,
+            format_args!("LeaveGroup {version} of unknown members"),
+        );
     }
     Ok(())
 }
 
-async fn coordinator(
+async fn find_coordinator(
     checks: &mut Checks,
     test_broker: &TestBroker,
     client: &mut Client,

@@ -5,6 +5,10 @@ use crate::args::{Args, Endpoint};
 use crate::config::ConfigOverrides;
 use crate::storage::{Metadata, Store, StoredTopic};
 use crate::tests::crash::Directory;
+use crate::tests::error_codes::{
+    INVALID_REGULAR_EXPRESSION, INVALID_REQUEST, INVALID_TOPIC_EXCEPTION, MISMATCHED_ENDPOINT_TYPE,
+    SECURITY_DISABLED, UNKNOWN_TOPIC_OR_PARTITION, UNSUPPORTED_ENDPOINT_TYPE,
+};
 use kafka_coordination::TopicId;
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
 use kafka_protocol::messages::describe_topic_partitions_request::{Cursor, TopicRequest};
@@ -19,13 +23,13 @@ use kafka_protocol::messages::{
 #[tokio::test]
 async fn describe_acls_reports_that_security_is_disabled() {
     let mut client = start().await;
-    let any = DescribeAclsRequest::default()
+    let match_all = DescribeAclsRequest::default()
         .with_resource_type_filter(1)
         .with_operation(1)
         .with_permission_type(1);
     for version in 1..=3 {
-        let response = client.call(version, &any).await.unwrap();
-        assert_eq!((response.error_code, response.resources.len()), (54, 0));
+        let response = client.call(version, &match_all).await.unwrap();
+        assert_eq!((response.error_code, response.resources.len()), (SECURITY_DISABLED, 0));
     }
 }
 
@@ -89,7 +93,10 @@ async fn delete_topics_rejects_a_topic_given_by_both_name_and_id() {
     let by_id = DeleteTopicState::default().with_name(None).with_topic_id(topic.id.into());
     let request = DeleteTopicsRequest::default().with_topics(vec![by_name, by_id]);
     let response = client.call(6, &request).await.unwrap();
-    assert_eq!(response.responses.iter().map(|it| it.error_code).collect::<Vec<_>>(), [42]);
+    assert_eq!(
+        response.responses.iter().map(|it| it.error_code).collect::<Vec<_>>(),
+        [INVALID_REQUEST]
+    );
     assert!(test_broker.broker.topics().by_id(topic.id).is_some());
 }
 
@@ -98,14 +105,22 @@ async fn invalid_metadata_requests_get_kafkas_errors() {
     let (_, mut client) = start_with(Args { auto_create: false, ..Args::default() }).await;
     let requested = MetadataRequestTopic::default().with_name(Some(string("a/b").into()));
     let request = MetadataRequest::default().with_topics(Some(vec![requested]));
-    assert_eq!(client.call(12, &request).await.unwrap().topics[0].error_code, 17);
+    assert_eq!(
+        client.call(12, &request).await.unwrap().topics[0].error_code,
+        INVALID_TOPIC_EXCEPTION
+    );
 
-    for (endpoint_type, expected) in [(2, 114), (3, 115)] {
+    for (endpoint_type, expected) in [(2, MISMATCHED_ENDPOINT_TYPE), (3, UNSUPPORTED_ENDPOINT_TYPE)]
+    {
         let request = DescribeClusterRequest::default().with_endpoint_type(endpoint_type);
         assert_eq!(client.call(1, &request).await.unwrap().error_code, expected);
     }
 
-    for (name, partition, expected) in [("topic", 0, 3), ("topic", -1, 42), ("other", 0, 42)] {
+    for (name, partition, expected) in [
+        ("topic", 0, UNKNOWN_TOPIC_OR_PARTITION),
+        ("topic", -1, INVALID_REQUEST),
+        ("other", 0, INVALID_REQUEST),
+    ] {
         let cursor = Cursor::default().with_topic_name(string(name).into());
         let request = DescribeTopicPartitionsRequest::default()
             .with_topics(vec![TopicRequest::default().with_name(string("topic").into())])
@@ -118,7 +133,9 @@ async fn invalid_metadata_requests_get_kafkas_errors() {
 async fn patterns_have_the_syntax_of_re2j() {
     let mut client = start().await;
     client.call(3, &FindCoordinatorRequest::default().with_key_type(1)).await.unwrap();
-    for (pattern, expected) in [(r"\Qa.b\E", 0), (r"[\w-.]+", 0), (r"\pL+", 0), ("a**", 128)] {
+    for (pattern, expected) in
+        [(r"\Qa.b\E", 0), (r"[\w-.]+", 0), (r"\pL+", 0), ("a**", INVALID_REGULAR_EXPRESSION)]
+    {
         let request = join(pattern).with_subscribed_topic_regex(Some(string(pattern)));
         assert_eq!(client.call(1, &request).await.unwrap().error_code, expected, "{pattern}");
         let request =
@@ -145,7 +162,7 @@ async fn every_response_that_names_the_broker_has_the_advertised_address() {
     assert_eq!(found, vec![(string("kafka.example"), 19_092); 6]);
 }
 
-/// Earlier releases accepted these values.
+/// Earlier releases accepted the value 0 for these configs, so a stored topic may have it.
 #[tokio::test]
 async fn a_stored_topic_opens_with_configs_that_are_now_rejected() {
     let directory = Directory::new("refused-configs").unwrap();

@@ -2,6 +2,7 @@
 
 use super::{start, string};
 use crate::self_test::client::{batch, encode, produce};
+use crate::tests::error_codes::INVALID_REQUEST;
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::{
     ApiKey, ApiVersionsRequest, CreateTopicsRequest, FindCoordinatorRequest,
@@ -19,8 +20,8 @@ async fn features_with_level_0_are_omitted_before_version_4() {
         let response = client.call(version, &api_versions_request("client")).await.unwrap();
         let ranges = response.supported_features.iter().map(|it| (it.min_version, it.max_version));
         assert_eq!(ranges.collect::<Vec<_>>(), supported);
-        let least = response.finalized_features.iter().map(|it| it.min_version_level);
-        assert_eq!(least.collect::<Vec<_>>(), [1, 1, 2]);
+        let min_levels = response.finalized_features.iter().map(|it| it.min_version_level);
+        assert_eq!(min_levels.collect::<Vec<_>>(), [1, 1, 2]);
     }
 }
 
@@ -70,5 +71,8 @@ async fn find_coordinator_succeeds_with_the_error_message_none() {
         assert_eq!((response.error_code, response.error_message.as_deref()), (0, Some("NONE")));
     }
     assert_eq!(client.call(0, &request).await.unwrap().error_code, 0);
-    assert_eq!(client.call(3, &request.with_key_type(2)).await.unwrap().error_code, 42);
+    assert_eq!(
+        client.call(3, &request.with_key_type(2)).await.unwrap().error_code,
+        INVALID_REQUEST
+    );
 }

@@ -28,7 +28,7 @@ pub(super) struct Cluster {
     /// The broker with id `i` is at index `i`.
     pub(super) nodes: Vec<Node>,
     /// Reserves the controller address. No connection is accepted on it.
-    controllers: TcpListener,
+    controller_listener: TcpListener,
 }
 
 pub(super) struct Node {
@@ -41,9 +41,9 @@ pub(super) struct Node {
 }
 
 /// Waits until a condition holds.
-pub(super) async fn until(what: &str, mut holds: impl FnMut() -> bool) {
+pub(super) async fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
     let waited = timeout(TIMEOUT, async {
-        while !holds() {
+        while !condition() {
             sleep(Duration::from_millis(5)).await;
         }
     });
@@ -58,8 +58,8 @@ fn directory_name() -> String {
 impl Cluster {
     /// Starts one broker for each list of extra arguments. No broker runs replica fetchers yet.
     pub(super) async fn start(arguments: &[&[&str]]) -> Self {
-        let controllers = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
-        let mut cluster = Self { nodes: Vec::new(), controllers };
+        let controller_listener = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
+        let mut cluster = Self { nodes: Vec::new(), controller_listener };
         for (id, arguments) in arguments.iter().enumerate() {
             let listener = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
             let directory = Directory::new(&directory_name()).unwrap();
@@ -85,13 +85,13 @@ impl Cluster {
     }
 
     fn broker(&self, id: usize, directory: &Directory, arguments: &[&str]) -> Arc<Broker> {
-        let controllers = self.controllers.local_addr().unwrap();
-        let line = format!(
+        let controllers = self.controller_listener.local_addr().unwrap();
+        let command_line = format!(
             "broker --controllers {controllers} --cluster-id MkU3OEVBNTcwNTJENDM2Qg --id {id} \
              --config replica.fetch.backoff.ms=10 --config replica.fetch.wait.max.ms=20 --data-dir"
         );
-        let words = line.split_whitespace().chain(directory.path().to_str());
-        let broker = Broker::new(Args::parse_from(words.chain(arguments.iter().copied()))).unwrap();
+        let argv = command_line.split_whitespace().chain(directory.path().to_str());
+        let broker = Broker::new(Args::parse_from(argv.chain(arguments.iter().copied()))).unwrap();
         broker.replicas.update(|replication, _| replication.set_broker_epoch(0));
         Arc::new(broker)
     }
@@ -103,7 +103,7 @@ impl Cluster {
         changes: &[MetadataRecord<'_>],
     ) -> (Arc<Broker>, Directory) {
         let node = &self.nodes[id];
-        let directory = node.directory.crash(&directory_name()).unwrap();
+        let directory = node.directory.copy_as_if_crashed(&directory_name()).unwrap();
         let (broker, mut loader) = (self.broker(id, &directory, &[]), node.loader.clone());
         assert!(loader.load_records(0, changes.iter().copied()).is_empty());
         broker.publisher.open(&loader.publish().unwrap().from_empty(), true).unwrap();
@@ -114,21 +114,21 @@ impl Cluster {
         self.nodes.iter_mut().for_each(|node| node.apply(records));
     }
 
-    /// Creates the topic `orders` with one partition, which the first replica leads.
+    /// Creates the topic `orders_topic` with one partition, which the first replica leads.
     pub(super) fn create(&mut self, replicas: &[i32], configs: &[(&str, &str)]) -> TestTopic {
-        let topic = orders(7);
+        let topic = orders_topic(7);
         self.commit(&topic_records(&topic, replicas, configs));
         topic
     }
 
     /// Waits until these brokers have the same batches, all of them committed.
-    pub(super) async fn converge(&self, ids: [usize; 2], end_offset: i64) {
+    pub(super) async fn await_convergence(&self, ids: [usize; 2], end_offset: i64) {
         let replicas = ids.map(|id| self.nodes[id].replica());
         let is_committed = |it: &Arc<Partition>| {
             it.with_log(|log| (log.end_offset(), log.high_watermark())) == (end_offset, end_offset)
         };
-        until("equal replicas", || replicas.iter().all(is_committed)).await;
-        assert!(batches(&replicas[0]) == batches(&replicas[1]));
+        wait_until("the replicas converge", || replicas.iter().all(is_committed)).await;
+        assert!(log_bytes(&replicas[0]) == log_bytes(&replicas[1]));
     }
 }
 
@@ -159,11 +159,11 @@ impl Node {
     }
 }
 
-pub(super) fn batches(partition: &Partition) -> Vec<u8> {
+pub(super) fn log_bytes(partition: &Partition) -> Vec<u8> {
     partition.log().read(0..i64::MAX, usize::MAX, true).chunks.concat()
 }
 
-pub(super) const fn orders(id: u128) -> TestTopic {
+pub(super) const fn orders_topic(id: u128) -> TestTopic {
     TestTopic { id: TopicId::from_u128(id), name: StrBytes::from_static_str("orders") }
 }
 
@@ -183,7 +183,7 @@ pub(super) fn topic_records<'a>(
 }
 
 /// A `PartitionChangeRecord`. Setting a leader, even the current one, bumps the leader epoch.
-pub(super) fn change<'a>(
+pub(super) fn partition_change<'a>(
     topic: &TestTopic,
     leader: Option<i32>,
     replicas: &'a [i32],

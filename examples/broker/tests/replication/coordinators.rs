@@ -1,7 +1,7 @@
 //! Coordinators on replicated partitions, and transactions that span brokers.
 
-use super::cluster::{Cluster, change, topic_records, until};
-use super::{BOTH_REPLICAS, MINUTE_MS, SECOND_IS_SMALL, TWO_BROKERS, record, send};
+use super::cluster::{Cluster, partition_change, topic_records, wait_until};
+use super::{BOTH_REPLICAS, MINUTE_MS, SECOND_HAS_LOW_MEMORY, TWO_BROKERS, record, send};
 use crate::internal::{OFFSETS_TOPIC, TRANSACTION_STATE_TOPIC};
 use crate::records::Codec;
 use crate::self_test::client::{BatchProducer, Client, TestTopic, batch_of};
@@ -41,9 +41,9 @@ async fn fetch_offset(client: &mut Client) -> (i16, Option<i64>) {
     (response.error_code, partitions.next().map(|it| it.committed_offset))
 }
 
-async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool) {
+async fn eventually(what: &str, mut condition: impl AsyncFnMut() -> bool) {
     let waited = timeout(Duration::from_secs(60), async {
-        while !holds().await {
+        while !condition().await {
             sleep(Duration::from_millis(5)).await;
         }
     });
@@ -66,8 +66,8 @@ async fn offset_fetch_returns_no_unreplicated_offset() {
     let reelect = async {
         let topics = cluster.nodes[0].broker.topics();
         let partition = topics.partition(OFFSETS_TOPIC, 0).unwrap();
-        until("the append", || partition.with_log(|log| log.end_offset()) > 0).await;
-        cluster.commit(&change(&OFFSETS, Some(0), BOTH_REPLICAS, BOTH_REPLICAS));
+        wait_until("the append", || partition.with_log(|log| log.end_offset()) > 0).await;
+        cluster.commit(&partition_change(&OFFSETS, Some(0), BOTH_REPLICAS, BOTH_REPLICAS));
     };
     let response = tokio::join!(client.call(8, &request), reelect).0.unwrap();
     assert_eq!(response.topics[0].partitions[0].error_code, ErrorCode::NotCoordinator.code());
@@ -75,14 +75,15 @@ async fn offset_fetch_returns_no_unreplicated_offset() {
     assert_eq!(fetch_offset(&mut reader).await, (loading, None));
 
     cluster.nodes[1].start_fetching();
-    eventually("the load", async || fetch_offset(&mut reader).await == (0, Some(5))).await;
-    let elsewhere = fetch_offset(&mut cluster.nodes[1].client().await).await;
-    assert_eq!(elsewhere, (ErrorCode::NotCoordinator.code(), None));
+    eventually("the coordinator loads", async || fetch_offset(&mut reader).await == (0, Some(5)))
+        .await;
+    let from_follower = fetch_offset(&mut cluster.nodes[1].client().await).await;
+    assert_eq!(from_follower, (ErrorCode::NotCoordinator.code(), None));
 }
 
 #[tokio::test]
 async fn a_transaction_spans_two_brokers_and_a_failover_of_its_coordinators() {
-    for commits in [true, false] {
+    for is_commit in [true, false] {
         let mut cluster = Cluster::start(TWO_BROKERS).await;
         let topic = cluster.create(BOTH_REPLICAS, &[]);
         cluster.commit(&topic_records(&OFFSETS, BOTH_REPLICAS, &[]));
@@ -101,39 +102,39 @@ async fn a_transaction_spans_two_brokers_and_a_failover_of_its_coordinators() {
         producer.reconnect(addresses[0]).await.unwrap();
         assert_eq!(producer.write(&topic, 0).await.unwrap(), (0, 0));
         assert_eq!(producer.commit_offset("billing", &topic, 5).await.unwrap(), 0);
-        cluster.converge([0, 1], 2).await;
+        cluster.await_convergence([0, 1], 2).await;
 
         // The brokers swap their roles, so the markers go from broker 0 to broker 1.
         for (moved, leader) in [(&topic, 1), (&OFFSETS, 1), (&TRANSACTION_STATE, 0)] {
-            cluster.commit(&change(moved, Some(leader), BOTH_REPLICAS, BOTH_REPLICAS));
+            cluster.commit(&partition_change(moved, Some(leader), BOTH_REPLICAS, BOTH_REPLICAS));
         }
         let mut client = cluster.nodes[0].client().await;
         let describe = DescribeTransactionsRequest::default()
             .with_transactional_ids(vec![StrBytes::from_static_str("t").into()]);
-        let mut is_in = async |state: &str| {
+        let mut has_state = async |state: &str| {
             let response = client.call(0, &describe).await.unwrap();
             response.transaction_states[0].transaction_state.as_str() == state
         };
-        eventually("the load", async || is_in("Ongoing").await).await;
-        assert_eq!(producer.end(commits).await.unwrap(), 0);
-        let complete = if commits { "CompleteCommit" } else { "CompleteAbort" };
-        eventually("the markers", async || is_in(complete).await).await;
+        eventually("the coordinator loads", async || has_state("Ongoing").await).await;
+        assert_eq!(producer.end(is_commit).await.unwrap(), 0);
+        let complete = if is_commit { "CompleteCommit" } else { "CompleteAbort" };
+        eventually("the markers", async || has_state(complete).await).await;
 
-        let stable = cluster.nodes[1].replica().with_log(|log| {
+        let lso_and_aborted_count = cluster.nodes[1].replica().with_log(|log| {
             (
                 log.latest_offset(IsolationLevel::ReadCommitted),
                 log.checkpoint().aborted_transactions.len(),
             )
         });
-        assert_eq!(stable, (3, usize::from(!commits)));
+        assert_eq!(lso_and_aborted_count, (3, usize::from(!is_commit)));
         let offset = fetch_offset(&mut cluster.nodes[1].client().await).await;
-        assert_eq!(offset, (0, commits.then_some(5)));
+        assert_eq!(offset, (0, is_commit.then_some(5)));
     }
 }
 
 #[tokio::test]
-async fn a_produce_that_waits_for_its_coordinator_holds_no_decoder_permit() {
-    let mut cluster = Cluster::start(SECOND_IS_SMALL).await;
+async fn a_produce_that_waits_for_its_coordinator_holds_no_decompression_permit() {
+    let mut cluster = Cluster::start(SECOND_HAS_LOW_MEMORY).await;
     let topic = cluster.create(&[1], &[("compression.type", "gzip")]);
     cluster.commit(&topic_records(&TRANSACTION_STATE, &[1], &[]));
     let broker = std::sync::Arc::clone(&cluster.nodes[1].broker);
@@ -145,17 +146,20 @@ async fn a_produce_that_waits_for_its_coordinator_holds_no_decoder_permit() {
     let mut producer = producer.with_transaction_v2();
 
     // The coordinator's partition gets an in-sync follower that does not fetch yet.
-    cluster.commit(&change(&TRANSACTION_STATE, None, &[1, 0], &[1, 0]));
-    let other = async {
+    cluster.commit(&partition_change(&TRANSACTION_STATE, None, &[1, 0], &[1, 0]));
+    let concurrent_produce = async {
         let topics = broker.topics();
         let state = topics.partition(TRANSACTION_STATE_TOPIC, 0).unwrap();
-        until("the wait", || state.with_log(|log| log.end_offset() > log.high_watermark())).await;
+        wait_until("an unreplicated append", || {
+            state.with_log(|log| log.end_offset() > log.high_watermark())
+        })
+        .await;
         assert_eq!(broker.network.decompression_permits.available_permits(), 1);
         let mut client = cluster.nodes[1].client().await;
         assert_eq!(send(&mut client, &topic, record(), None).await, (0, 0));
         cluster.nodes[0].start_fetching();
     };
-    assert_eq!(tokio::join!(producer.write(&topic, 0), other).0.unwrap(), (0, 1));
+    assert_eq!(tokio::join!(producer.write(&topic, 0), concurrent_produce).0.unwrap(), (0, 1));
 }
 
 /// Leaves the transaction of `t` in `PrepareCommit` until broker 1 fetches its marker. The producer
@@ -171,7 +175,7 @@ async fn prepare_commit(is_transaction_v2: bool) -> (Cluster, TransactionalProdu
         TransactionalProducer::init(cluster.nodes[0].address, "t", 10 * MINUTE_MS).await.unwrap();
     let mut producer = if is_transaction_v2 { producer.with_transaction_v2() } else { producer };
     assert_eq!(producer.write(&topic, 0).await.unwrap(), (0, 0));
-    cluster.commit(&change(&topic, None, BOTH_REPLICAS, BOTH_REPLICAS));
+    cluster.commit(&partition_change(&topic, None, BOTH_REPLICAS, BOTH_REPLICAS));
     assert_eq!(producer.end(true).await.unwrap(), 0);
     producer.sequence = 0;
     (cluster, producer)
@@ -207,7 +211,7 @@ async fn a_retry_adds_the_partition_once_the_previous_transaction_is_complete() 
     // The call stays in its first backoff while it is not polled, however long the marker takes.
     let in_backoff = loop {
         let started = Instant::now();
-        let mut admit = Box::pin(broker.coordinators.admit("t", &admissions));
+        let mut admit = Box::pin(broker.coordinators.verify_partitions("t", &admissions));
         if admit.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {
             break admit;
         }
@@ -216,7 +220,7 @@ async fn a_retry_adds_the_partition_once_the_previous_transaction_is_complete() 
     assert_eq!(broker.coordinators.transaction_counts(), (1, 1));
     assert!(!broker.coordinators.has_open_transaction(&topics, "t"));
     cluster.nodes[1].start_fetching();
-    until("the marker", || broker.coordinators.transaction_counts() == (1, 0)).await;
+    wait_until("the marker", || broker.coordinators.transaction_counts() == (1, 0)).await;
     assert_eq!(in_backoff.await, [ErrorCode::None]);
     assert!(broker.coordinators.has_open_transaction(&topics, "t"));
 }

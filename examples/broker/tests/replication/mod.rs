@@ -7,7 +7,7 @@ use crate::self_test::client::{BatchProducer, Client, TestTopic, batch, batch_of
 use crate::self_test::fetcher::Fetcher;
 use crate::storage::disk::injection;
 use bytes::Bytes;
-use cluster::{Cluster, batches, change, orders, topic_records, until};
+use cluster::{Cluster, log_bytes, orders_topic, partition_change, topic_records, wait_until};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::metadata::record::RemoveTopicRecord;
 use kafka_protocol::messages::delete_records_request::{
@@ -25,7 +25,7 @@ use kafka_protocol::protocol::StrBytes;
 
 const MINUTE_MS: i32 = 60_000;
 const TWO_BROKERS: &[&[&str]] = &[&[], &[]];
-const SECOND_IS_SMALL: &[&[&str]] = &[&[], &["--memory-bytes", "1000000"]];
+const SECOND_HAS_LOW_MEMORY: &[&[&str]] = &[&[], &["--memory-bytes", "1000000"]];
 const BOTH_REPLICAS: &[i32] = &[0, 1];
 
 fn record() -> Bytes {
@@ -90,50 +90,52 @@ async fn a_write_is_acknowledged_and_visible_once_the_isr_has_it() {
     assert_eq!(send(&mut client, &topic, nth_batch(0), Some(MINUTE_MS)).await, (0, 0));
     assert_eq!(send(&mut client, &topic, nth_batch(1), Some(MINUTE_MS)).await, (0, 1));
     assert_eq!(cluster.nodes[1].replica().log().end(), 2);
-    cluster.converge([0, 1], 2).await;
+    cluster.await_convergence([0, 1], 2).await;
 
-    cluster.commit(&change(&topic, None, BOTH_REPLICAS, &[0]));
+    cluster.commit(&partition_change(&topic, None, BOTH_REPLICAS, &[0]));
     let rejected = send(&mut client, &topic, nth_batch(2), Some(MINUTE_MS)).await;
     assert_eq!(rejected, (ErrorCode::NotEnoughReplicas.code(), -1));
 }
 
 #[tokio::test]
-async fn a_deposed_leader_fails_its_writes_and_truncates_them() {
+async fn a_former_leader_fails_its_writes_and_truncates_them() {
     let mut cluster = Cluster::start(TWO_BROKERS).await;
     let topic = cluster.create(BOTH_REPLICAS, &[]);
     cluster.nodes.iter_mut().for_each(cluster::Node::start_fetching);
-    let (mut old, mut new) = (cluster.nodes[0].client().await, cluster.nodes[1].client().await);
-    assert_eq!(send(&mut old, &topic, nth_batch(0), Some(MINUTE_MS)).await, (0, 0));
+    let (mut old_leader, mut new_leader) =
+        (cluster.nodes[0].client().await, cluster.nodes[1].client().await);
+    assert_eq!(send(&mut old_leader, &topic, nth_batch(0), Some(MINUTE_MS)).await, (0, 0));
 
     // The old leader learns of the election last, and accepts writes until it does.
-    cluster.nodes[1].apply(&change(&topic, Some(1), BOTH_REPLICAS, BOTH_REPLICAS));
-    assert_eq!(send(&mut old, &topic, nth_batch(1), None).await, (0, 1));
-    assert_eq!(send(&mut new, &topic, record(), None).await, (0, 1));
-    let depose = async {
+    cluster.nodes[1].apply(&partition_change(&topic, Some(1), BOTH_REPLICAS, BOTH_REPLICAS));
+    assert_eq!(send(&mut old_leader, &topic, nth_batch(1), None).await, (0, 1));
+    assert_eq!(send(&mut new_leader, &topic, record(), None).await, (0, 1));
+    let lose_leadership = async {
         let replica = cluster.nodes[0].replica();
-        until("the append", || replica.log().end() == 3).await;
-        cluster.nodes[0].apply(&change(&topic, Some(1), BOTH_REPLICAS, BOTH_REPLICAS));
+        wait_until("the append", || replica.log().end() == 3).await;
+        cluster.nodes[0].apply(&partition_change(&topic, Some(1), BOTH_REPLICAS, BOTH_REPLICAS));
     };
-    let (failed, ()) = tokio::join!(send(&mut old, &topic, nth_batch(2), Some(MINUTE_MS)), depose);
+    let (failed, ()) =
+        tokio::join!(send(&mut old_leader, &topic, nth_batch(2), Some(MINUTE_MS)), lose_leadership);
     assert_eq!(failed.0, ErrorCode::NotLeaderOrFollower.code());
-    cluster.converge([0, 1], 2).await;
+    cluster.await_convergence([0, 1], 2).await;
 
     // When the old leader is re-elected, retries of the truncated batches are not duplicates.
-    cluster.commit(&change(&topic, Some(0), BOTH_REPLICAS, BOTH_REPLICAS));
-    assert_eq!(send(&mut old, &topic, nth_batch(0), Some(MINUTE_MS)).await, (0, 0));
-    assert_eq!(send(&mut old, &topic, nth_batch(1), Some(MINUTE_MS)).await, (0, 2));
-    cluster.converge([0, 1], 3).await;
+    cluster.commit(&partition_change(&topic, Some(0), BOTH_REPLICAS, BOTH_REPLICAS));
+    assert_eq!(send(&mut old_leader, &topic, nth_batch(0), Some(MINUTE_MS)).await, (0, 0));
+    assert_eq!(send(&mut old_leader, &topic, nth_batch(1), Some(MINUTE_MS)).await, (0, 2));
+    cluster.await_convergence([0, 1], 3).await;
 
     let epochs = (0..3).map(|epoch| OffsetForLeaderPartition::default().with_leader_epoch(epoch));
     let requested = OffsetForLeaderTopic::default().with_topic(topic.name.clone().into());
     let request = OffsetForLeaderEpochRequest::default()
         .with_topics(vec![requested.with_partitions(epochs.collect())]);
-    let response = old.call(4, &request).await.unwrap();
+    let response = old_leader.call(4, &request).await.unwrap();
     assert!(response.topics[0].partitions.iter().map(|it| it.end_offset).eq([1, 2, 3]));
 
     let (reopened, _directory) = cluster.reopen(0, &[]);
     let replica = reopened.topics().partition("orders", 0).cloned().unwrap();
-    assert!(batches(&replica) == batches(&cluster.nodes[1].replica()));
+    assert!(log_bytes(&replica) == log_bytes(&cluster.nodes[1].replica()));
     assert_eq!(replica.log().leader_epochs().entries().len(), 3);
 }
 
@@ -166,12 +168,12 @@ async fn a_consumer_is_sent_to_the_follower_in_its_rack() {
     cluster.nodes[1].start_fetching();
     let mut leader = cluster.nodes[0].client().await;
     assert_eq!(send(&mut leader, &topic, record(), Some(MINUTE_MS)).await, (0, 0));
-    cluster.converge([0, 1], 1).await;
+    cluster.await_convergence([0, 1], 1).await;
     let response = consume(&mut leader, &topic, "1").await;
     assert_eq!(*response.responses[0].partitions[0].preferred_read_replica, 1);
     let response = consume(&mut cluster.nodes[1].client().await, &topic, "1").await;
     let records = response.responses[0].partitions[0].records.clone().unwrap();
-    assert!(records == batches(&cluster.nodes[0].replica()));
+    assert!(records == log_bytes(&cluster.nodes[0].replica()));
 }
 
 #[tokio::test]
@@ -191,8 +193,8 @@ async fn followers_and_new_replicas_adopt_the_log_start_offset() {
     let rejected = delete_records(&mut cluster.nodes[1].client().await, &topic, 4).await;
     assert_eq!(rejected, (ErrorCode::NotLeaderOrFollower.code(), -1));
 
-    cluster.commit(&change(&topic, None, &[0, 1, 2], BOTH_REPLICAS));
-    cluster.converge([0, 2], 6).await;
+    cluster.commit(&partition_change(&topic, None, &[0, 1, 2], BOTH_REPLICAS));
+    cluster.await_convergence([0, 2], 6).await;
     assert_eq!(cluster.nodes[2].replica().log().start(), 3);
 }
 
@@ -200,7 +202,7 @@ async fn followers_and_new_replicas_adopt_the_log_start_offset() {
 async fn a_follower_without_free_memory_pauses_and_then_catches_up() {
     let mut cluster = Cluster::start(&[&[], &["--memory-bytes", "100000"]]).await;
     let topic = cluster.create(BOTH_REPLICAS, &[]);
-    cluster.commit(&change(&topic, None, BOTH_REPLICAS, &[0]));
+    cluster.commit(&partition_change(&topic, None, BOTH_REPLICAS, &[0]));
     let mut client = cluster.nodes[0].client().await;
     for offset in 0..15 {
         let records = batch(&[1], 10_000).unwrap();
@@ -209,18 +211,18 @@ async fn a_follower_without_free_memory_pauses_and_then_catches_up() {
     cluster.nodes[1].start_fetching();
     let (follower, leader) = (cluster.nodes[1].replica(), &cluster.nodes[0].broker);
     let fetches = || leader.stats.fetches.full.value() + leader.stats.fetches.incremental.value();
-    until("further attempts", || fetches() > 5).await;
+    wait_until("the follower retries its fetch", || fetches() > 5).await;
     assert!((5..10).contains(&follower.log().end()));
     let is_proposed = |it: &kafka_coordination::partition::Partition| it.has_pending_isr_change();
     assert!(!leader.replicas.inspect(|it| it.manager().partitions().any(is_proposed)));
 
     assert_eq!(delete_records(&mut client, &topic, 12).await, (0, 12));
-    cluster.converge([0, 1], 15).await;
+    cluster.await_convergence([0, 1], 15).await;
 }
 
-/// Appends `batches` batches, each 1% of the memory of the small broker in [`SECOND_IS_SMALL`].
-async fn fill(client: &mut Client, topic: &TestTopic, batches: usize) {
-    for _ in 0..batches {
+/// Appends `batch_count` batches, each 1% of the memory limit in [`SECOND_HAS_LOW_MEMORY`].
+async fn produce_batches(client: &mut Client, topic: &TestTopic, batch_count: usize) {
+    for _ in 0..batch_count {
         assert_eq!(send(client, topic, batch(&[1], 10_000).unwrap(), None).await.0, 0);
     }
 }
@@ -228,42 +230,45 @@ async fn fill(client: &mut Client, topic: &TestTopic, batches: usize) {
 #[tokio::test]
 async fn a_follower_over_the_memory_limit_leaves_memory_for_leaders() {
     for (isr, leader_batches) in [(&[0][..], 20), (BOTH_REPLICAS, 5)] {
-        let mut cluster = Cluster::start(SECOND_IS_SMALL).await;
+        let mut cluster = Cluster::start(SECOND_HAS_LOW_MEMORY).await;
         let large = cluster.create(BOTH_REPLICAS, &[]);
-        let led = TestTopic { name: StrBytes::from_static_str("led"), ..orders(8) };
-        cluster.commit(&topic_records(&led, &[1], &[]));
-        cluster.commit(&change(&large, None, BOTH_REPLICAS, isr));
-        fill(&mut cluster.nodes[0].client().await, &large, 150).await;
+        let led_topic = TestTopic { name: StrBytes::from_static_str("led"), ..orders_topic(8) };
+        cluster.commit(&topic_records(&led_topic, &[1], &[]));
+        cluster.commit(&partition_change(&large, None, BOTH_REPLICAS, isr));
+        produce_batches(&mut cluster.nodes[0].client().await, &large, 150).await;
         cluster.nodes[1].start_fetching();
         let fetches = &cluster.nodes[0].broker.stats.fetches;
-        until("further attempts", || fetches.full.value() + fetches.incremental.value() > 5).await;
+        wait_until("the follower retries its fetch", || {
+            fetches.full.value() + fetches.incremental.value() > 5
+        })
+        .await;
         assert!(cluster.nodes[1].replica().log().end() > 70);
-        fill(&mut cluster.nodes[1].client().await, &led, leader_batches).await;
+        produce_batches(&mut cluster.nodes[1].client().await, &led_topic, leader_batches).await;
     }
 }
 
 #[tokio::test]
 async fn a_follower_uses_the_last_quarter_of_memory_if_its_lag_fits() {
-    let mut cluster = Cluster::start(SECOND_IS_SMALL).await;
+    let mut cluster = Cluster::start(SECOND_HAS_LOW_MEMORY).await;
     let topic = cluster.create(BOTH_REPLICAS, &[]);
-    cluster.commit(&change(&topic, None, BOTH_REPLICAS, &[0]));
-    fill(&mut cluster.nodes[0].client().await, &topic, 88).await;
+    cluster.commit(&partition_change(&topic, None, BOTH_REPLICAS, &[0]));
+    produce_batches(&mut cluster.nodes[0].client().await, &topic, 88).await;
     cluster.nodes[1].start_fetching();
-    cluster.converge([0, 1], 88).await;
+    cluster.await_convergence([0, 1], 88).await;
 }
 
 #[tokio::test]
 async fn a_paused_follower_deletes_the_records_that_its_leader_deletes() {
-    let mut cluster = Cluster::start(SECOND_IS_SMALL).await;
+    let mut cluster = Cluster::start(SECOND_HAS_LOW_MEMORY).await;
     let topic = cluster.create(BOTH_REPLICAS, &[]);
-    cluster.commit(&change(&topic, None, BOTH_REPLICAS, &[0]));
+    cluster.commit(&partition_change(&topic, None, BOTH_REPLICAS, &[0]));
     let mut client = cluster.nodes[0].client().await;
-    fill(&mut client, &topic, 110).await;
+    produce_batches(&mut client, &topic, 110).await;
     cluster.nodes[1].start_fetching();
     let follower = cluster.nodes[1].replica();
-    until("the pause", || follower.log().end() > 70).await;
+    wait_until("the follower reaches its memory limit", || follower.log().end() > 70).await;
     assert_eq!(delete_records(&mut client, &topic, 60).await, (0, 60));
-    cluster.converge([0, 1], 110).await;
+    cluster.await_convergence([0, 1], 110).await;
 }
 
 #[tokio::test]
@@ -274,7 +279,7 @@ async fn a_fetch_session_resolves_the_id_of_a_recreated_topic() {
     let mut client = cluster.nodes[0].client().await;
     assert_eq!(send(&mut client, &old, nth_batch(0), Some(MINUTE_MS)).await, (0, 0));
 
-    let new = orders(8);
+    let new = orders_topic(8);
     let mut records = topic_records(&new, BOTH_REPLICAS, &[]);
     records.insert(0, RemoveTopicRecord { topic_id: old.id }.into());
     // The leader's metadata lags behind the follower's and the consumer's.
@@ -284,7 +289,7 @@ async fn a_fetch_session_resolves_the_id_of_a_recreated_topic() {
     assert_eq!(unknown.errors(), [(0, ErrorCode::UnknownTopicId.code())]);
     cluster.nodes[0].apply(&records);
     assert_eq!(send(&mut client, &new, record(), Some(MINUTE_MS)).await, (0, 0));
-    cluster.converge([0, 1], 1).await;
+    cluster.await_convergence([0, 1], 1).await;
     let resolved = consumer.fetch(&[]).await.unwrap();
     assert_eq!((resolved.session_id, resolved.with_records()), (unknown.session_id, vec![0]));
     for node in &cluster.nodes {
@@ -299,31 +304,31 @@ async fn a_reassigned_replica_is_deleted_or_renamed_as_stray() {
     cluster.nodes[1].start_fetching();
     let mut client = cluster.nodes[0].client().await;
     assert_eq!(send(&mut client, &topic, record(), Some(MINUTE_MS)).await, (0, 0));
-    let moved = change(&topic, Some(0), &[0], &[0]);
+    let reassignment = partition_change(&topic, Some(0), &[0], &[0]);
 
-    let (reopened, directory) = cluster.reopen(1, &moved);
+    let (reopened, directory) = cluster.reopen(1, &reassignment);
     assert!(reopened.topics().replicas().next().is_none());
     assert!(directory.files("log").unwrap()[0].parent().unwrap().ends_with("0.stray"));
-    cluster.commit(&moved);
+    cluster.commit(&reassignment);
     assert!(cluster.nodes[1].directory.files("log").unwrap().is_empty());
 }
 
 #[tokio::test]
 async fn a_shutdown_is_clean_only_if_every_file_is_flushed() {
-    for successes in 0.. {
+    for successful_file_ops in 0.. {
         let mut cluster = Cluster::start(&[&[]]).await;
         let topic = cluster.create(&[0], &[]);
         let mut client = cluster.nodes[0].client().await;
         assert_eq!(send(&mut client, &topic, record(), Some(MINUTE_MS)).await, (0, 0));
         // The broker runs on the thread of the test.
-        injection::crash_after(successes);
+        injection::crash_after(successful_file_ops);
         let closed = cluster.nodes[0].broker.publisher.close();
         injection::clear();
         let rejected = send(&mut client, &topic, record(), None).await;
         assert_eq!(rejected.0, ErrorCode::NotLeaderOrFollower.code());
         if closed.is_ok() {
             // The checkpoint, three files of the log, and its directories.
-            assert!(successes > 8, "{successes}");
+            assert!(successful_file_ops > 8, "{successful_file_ops}");
             let checkpoint =
                 cluster.nodes[0].directory.path().join("replication-offset-checkpoint");
             assert_eq!(std::fs::read_to_string(checkpoint).unwrap(), "0\n1\norders 0 1\n");

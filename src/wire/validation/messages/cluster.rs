@@ -35,8 +35,8 @@ pub(in crate::wire::validation) const API_VERSIONS: Message = Message {
     fields: &[
         Field::new("client_software_name", String).since(3),
         Field::new("client_software_version", String).since(3),
-        Field::new("cluster_id", String).since(5).extra(&CLUSTER_ID).nullable(),
-        Field::new("node_id", INT32).since(5).extra(&NODE_ID),
+        Field::new("cluster_id", String).since(5).private_tag(&CLUSTER_ID).nullable(),
+        Field::new("node_id", INT32).since(5).private_tag(&NODE_ID),
     ],
     ..request::<ApiVersionsRequest>()
 };
@@ -241,7 +241,7 @@ pub(in crate::wire::validation) const DESCRIBE_LOG_DIRS_RESPONSE: Message = Mess
                 ),
                 Field::new("total_bytes", INT64).since(4),
                 Field::new("usable_bytes", INT64).since(4),
-                Field::new("is_cordoned", BOOLEAN).since(5).extra(&IS_CORDONED),
+                Field::new("is_cordoned", BOOLEAN).since(5).private_tag(&IS_CORDONED),
             ])),
         ),
     ],

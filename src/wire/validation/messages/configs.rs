@@ -1,4 +1,4 @@
-//! The configs of topics, groups and brokers.
+//! The schemas of the APIs that describe and alter the configs of topics, groups and brokers.
 
 use crate::wire::validation::schema::FieldKind::{Array, String, Struct};
 use crate::wire::validation::schema::{BOOLEAN, Field, INT8, Message, request};

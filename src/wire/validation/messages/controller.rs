@@ -1,4 +1,4 @@
-//! The controller's responses to a broker.
+//! The schemas of the controller's responses to a broker.
 
 use crate::wire::validation::schema::FieldKind::{Array, Bytes, String, Struct};
 use crate::wire::validation::schema::{
@@ -9,21 +9,21 @@ use kafka_protocol::messages::{
     CreateTopicsRequest, EnvelopeRequest,
 };
 
-const THROTTLE: Field = Field::new("throttle_time_ms", INT32);
-const ERROR: Field = Field::new("error_code", INT16);
+const THROTTLE_TIME_MS: Field = Field::new("throttle_time_ms", INT32);
+const ERROR_CODE: Field = Field::new("error_code", INT16);
 
 /// The responses that only `wire::cluster` decodes, sorted by API key.
 pub(in crate::wire::validation) const RESPONSES: &[Message] = &[
     Message {
         flexible_from: 5,
         fields: &[
-            THROTTLE,
+            THROTTLE_TIME_MS,
             Field::new(
                 "topics",
                 Array(&Struct(&[
                     Field::new("name", String),
                     Field::new("topic_id", UUID).since(7),
-                    ERROR,
+                    ERROR_CODE,
                     Field::new("error_message", String).nullable(),
                     Field::tagged(0, "topic_config_error_code", INT16).since(5),
                     Field::new("num_partitions", INT32).since(5),
@@ -46,18 +46,18 @@ pub(in crate::wire::validation) const RESPONSES: &[Message] = &[
         ..response::<CreateTopicsRequest>()
     },
     Message {
-        fields: &[Field::new("response_data", Bytes).nullable(), ERROR],
+        fields: &[Field::new("response_data", Bytes).nullable(), ERROR_CODE],
         ..response::<EnvelopeRequest>()
     },
     Message {
-        fields: &[THROTTLE, ERROR, Field::new("broker_epoch", INT64)],
+        fields: &[THROTTLE_TIME_MS, ERROR_CODE, Field::new("broker_epoch", INT64)],
         ..response::<BrokerRegistrationRequest>()
     },
     Message {
         last_version: 2,
         fields: &[
-            THROTTLE,
-            ERROR,
+            THROTTLE_TIME_MS,
+            ERROR_CODE,
             Field::new("is_caught_up", BOOLEAN),
             Field::new("is_fenced", BOOLEAN),
             Field::new("should_shut_down", BOOLEAN),
@@ -66,8 +66,8 @@ pub(in crate::wire::validation) const RESPONSES: &[Message] = &[
     },
     Message {
         fields: &[
-            THROTTLE,
-            ERROR,
+            THROTTLE_TIME_MS,
+            ERROR_CODE,
             Field::new(
                 "directories",
                 Array(&Struct(&[
@@ -78,7 +78,7 @@ pub(in crate::wire::validation) const RESPONSES: &[Message] = &[
                             Field::new("topic_id", UUID),
                             Field::new(
                                 "partitions",
-                                Array(&Struct(&[Field::new("partition_index", INT32), ERROR])),
+                                Array(&Struct(&[Field::new("partition_index", INT32), ERROR_CODE])),
                             ),
                         ])),
                     ),

@@ -1,4 +1,4 @@
-//! Groups and their members.
+//! The schemas of the APIs for groups and their members.
 
 use crate::wire::fields::ERROR_MESSAGE;
 use crate::wire::validation::schema::FieldKind::{Array, Bytes, String, Struct};
@@ -120,7 +120,7 @@ pub(in crate::wire::validation) const DELETE_GROUPS_RESPONSE: Message = Message 
             Array(&Struct(&[
                 Field::new("group_id", String),
                 Field::new("error_code", INT16),
-                Field::new("error_message", String).since(3).extra(&ERROR_MESSAGE).nullable(),
+                Field::new("error_message", String).since(3).private_tag(&ERROR_MESSAGE).nullable(),
             ])),
         ),
     ],

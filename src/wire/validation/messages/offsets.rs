@@ -1,4 +1,4 @@
-//! The offsets that groups commit.
+//! The schemas of the APIs for committed offsets.
 
 use crate::wire::fields::TOPIC_ID;
 use crate::wire::validation::schema::FieldKind::{Array, String, Struct};
@@ -22,7 +22,7 @@ pub(in crate::wire::validation) const OFFSET_COMMIT: Message = Message {
             "topics",
             Array(&Struct(&[
                 Field::new("name", String).until(9),
-                Field::new("topic_id", UUID).since(10).extra(&TOPIC_ID),
+                Field::new("topic_id", UUID).since(10).private_tag(&TOPIC_ID),
                 Field::new(
                     "partitions",
                     Array(&Struct(&[
@@ -62,7 +62,7 @@ pub(in crate::wire::validation) const OFFSET_FETCH: Message = Message {
                     "topics",
                     Array(&Struct(&[
                         Field::new("name", String).until(9),
-                        Field::new("topic_id", UUID).since(10).extra(&TOPIC_ID),
+                        Field::new("topic_id", UUID).since(10).private_tag(&TOPIC_ID),
                         Field::new("partition_indexes", Array(&INT32)),
                     ])),
                 )
@@ -105,7 +105,7 @@ pub(in crate::wire::validation) const TXN_OFFSET_COMMIT: Message = Message {
             "topics",
             Array(&Struct(&[
                 Field::new("name", String).until(5),
-                Field::new("topic_id", UUID).since(6).extra(&TOPIC_ID),
+                Field::new("topic_id", UUID).since(6).private_tag(&TOPIC_ID),
                 Field::new(
                     "partitions",
                     Array(&Struct(&[
@@ -130,7 +130,7 @@ pub(in crate::wire::validation) const TXN_OFFSET_COMMIT_RESPONSE: Message = Mess
             "topics",
             Array(&Struct(&[
                 Field::new("name", String).until(5),
-                Field::new("topic_id", UUID).since(6).extra(&TOPIC_ID),
+                Field::new("topic_id", UUID).since(6).private_tag(&TOPIC_ID),
                 Field::new(
                     "partitions",
                     Array(&Struct(&[

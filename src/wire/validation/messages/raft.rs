@@ -1,4 +1,4 @@
-//! The messages between replicas of the metadata quorum, other than `Fetch`.
+//! The schemas of the messages between replicas of the metadata quorum, other than `Fetch`.
 
 use crate::wire::validation::schema::FieldKind::{Array, Bytes, String, Struct};
 use crate::wire::validation::schema::{

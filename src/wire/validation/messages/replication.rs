@@ -1,4 +1,4 @@
-//! Replication of data partitions.
+//! The schemas of `OffsetForLeaderEpoch` and `AlterPartition`.
 
 use crate::wire::validation::schema::FieldKind::{Array, String, Struct};
 use crate::wire::validation::schema::{

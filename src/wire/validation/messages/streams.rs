@@ -1,4 +1,4 @@
-//! Streams groups. `kafka-protocol` has no types for these messages.
+//! The schemas of the streams group requests. `kafka-protocol` has no types for these messages.
 
 use crate::wire::streams::StreamsApi;
 use crate::wire::validation::schema::FieldKind::{self, Array, Option, String, Struct};
@@ -15,7 +15,7 @@ const STRINGS: FieldKind = Array(&String);
 const KEY_VALUES: FieldKind =
     Array(&Struct(&[Field::new("key", String), Field::new("value", String)]));
 
-const TOPICS: FieldKind = Array(&Struct(&[
+const INTERNAL_TOPICS: FieldKind = Array(&Struct(&[
     Field::new("name", String),
     Field::new("partitions", INT32),
     Field::new("replication_factor", INT16),
@@ -26,9 +26,9 @@ const SUBTOPOLOGY: FieldKind = Struct(&[
     Field::new("subtopology_id", String),
     Field::new("source_topics", STRINGS),
     Field::new("source_topic_regex", STRINGS),
-    Field::new("state_changelog_topics", TOPICS),
+    Field::new("state_changelog_topics", INTERNAL_TOPICS),
     Field::new("repartition_sink_topics", STRINGS),
-    Field::new("repartition_source_topics", TOPICS),
+    Field::new("repartition_source_topics", INTERNAL_TOPICS),
     Field::new(
         "copartition_groups",
         Array(&Struct(&[

@@ -1,4 +1,4 @@
-//! Producer ids and transactions.
+//! The schemas of the APIs for producer ids and transactions.
 
 use crate::wire::fields::TRANSACTION_VERSION;
 use crate::wire::validation::schema::FieldKind::{Array, String, Struct};
@@ -122,7 +122,7 @@ pub(in crate::wire::validation) const WRITE_TXN_MARKERS: Message = Message {
                 ])),
             ),
             Field::new("coordinator_epoch", INT32),
-            Field::new("transaction_version", INT8).since(2).extra(&TRANSACTION_VERSION),
+            Field::new("transaction_version", INT8).since(2).private_tag(&TRANSACTION_VERSION),
         ])),
     )],
     ..request::<WriteTxnMarkersRequest>()

@@ -1,4 +1,4 @@
-//! `DescribeQuorum`, and the voter changes of the metadata quorum.
+//! The schemas of `DescribeQuorum`, and of the APIs that change the voters of the metadata quorum.
 
 use crate::wire::fields::ACK_WHEN_COMMITTED;
 use crate::wire::validation::schema::FieldKind::{Array, String, Struct};
@@ -43,7 +43,7 @@ pub(in crate::wire::validation) const ADD_RAFT_VOTER: Message = Message {
         Field::new("voter_id", INT32),
         Field::new("voter_directory_id", UUID),
         LISTENERS,
-        Field::new("ack_when_committed", BOOLEAN).since(1).extra(&ACK_WHEN_COMMITTED),
+        Field::new("ack_when_committed", BOOLEAN).since(1).private_tag(&ACK_WHEN_COMMITTED),
     ],
     ..request::<AddRaftVoterRequest>()
 };

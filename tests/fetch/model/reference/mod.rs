@@ -4,21 +4,21 @@
 mod session;
 mod shard;
 
-pub(crate) use session::{Entry, next_epoch};
+pub(crate) use session::{SessionEntry, next_epoch};
 
 use crate::model::encoding::{ResponsePartition, encode};
 use crate::model::read_result::ReadResult;
-use crate::model::request::{Key, Request};
+use crate::model::request::{PartitionKey, Request};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::fetch::{ContextKind, EvictionReason, FetcherKind, Profile};
-use session::{Session, put_all};
+use session::{Session, add_requested_partitions};
 use shard::{Shard, SharedSession};
 use std::cell::RefCell;
 use std::rc::Rc;
 
 /// The config of a cache.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Setup {
+pub(crate) struct CacheParams {
     pub(crate) shards: u32,
     pub(crate) slots: u32,
     pub(crate) eviction_ms: i64,
@@ -36,9 +36,9 @@ pub(crate) struct Limits {
 
 /// The event counters of `CacheStats`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Counts {
+pub(crate) struct EventCounters {
     pub(crate) created: u64,
-    pub(crate) refused: u64,
+    pub(crate) rejected: u64,
     pub(crate) closed: u64,
     pub(crate) over_limit: u64,
     pub(crate) evicted_stale: u64,
@@ -49,11 +49,11 @@ pub(crate) struct Counts {
     pub(crate) topic_id_error: u64,
 }
 
-impl Counts {
+impl EventCounters {
     pub(crate) const fn all(&self) -> [u64; 10] {
         [
             self.created,
-            self.refused,
+            self.rejected,
             self.closed,
             self.over_limit,
             self.evicted_stale,
@@ -70,30 +70,30 @@ impl Counts {
 #[derive(Debug)]
 pub(crate) struct Model {
     pub(crate) shards: Vec<Shard>,
-    pub(crate) range: i32,
+    pub(crate) ids_per_shard: i32,
     pub(crate) next_shard: i32,
-    pub(crate) counts: Counts,
+    pub(crate) counts: EventCounters,
     limits: Limits,
 }
 
-/// A request between acceptance and response.
+/// Kafka's `FetchContext`: the state of a fetch between its request and its response.
 #[derive(Clone, Debug)]
 pub(crate) struct Context {
     version: i16,
-    body: Body,
+    state: ContextState,
 }
 
 #[derive(Clone, Debug)]
-enum Body {
+enum ContextState {
     Error(ErrorCode),
-    Sessionless(Vec<Entry>),
+    Sessionless(Vec<SessionEntry>),
     Full(RequestedSession),
     Incremental(SharedSession, i32),
 }
 
 #[derive(Clone, Debug)]
 struct RequestedSession {
-    entries: Vec<Entry>,
+    entries: Vec<SessionEntry>,
     uses_topic_ids: bool,
     fetcher: FetcherKind,
     principal: u64,
@@ -112,27 +112,28 @@ pub(crate) struct Response {
 }
 
 impl Model {
-    pub(crate) fn new(setup: &Setup) -> Self {
-        let max_entries = (setup.slots / setup.shards) as usize;
-        let shards = (0..setup.shards).map(|_| Shard::new(max_entries, setup.eviction_ms));
+    pub(crate) fn new(cache_params: &CacheParams) -> Self {
+        let max_entries = (cache_params.slots / cache_params.shards) as usize;
+        let shards =
+            (0..cache_params.shards).map(|_| Shard::new(max_entries, cache_params.eviction_ms));
         Self {
             shards: shards.collect(),
-            range: i32::MAX / setup.shards as i32,
-            next_shard: setup.first_shard,
-            counts: Counts::default(),
-            limits: setup.limits,
+            ids_per_shard: i32::MAX / cache_params.shards as i32,
+            next_shard: cache_params.first_shard,
+            counts: EventCounters::default(),
+            limits: cache_params.limits,
         }
     }
 
     /// Returns the half-open range of session ids that a shard issues.
-    pub(crate) fn ids(&self, shard: usize) -> (i32, i32) {
+    pub(crate) fn session_id_range(&self, shard: usize) -> (i32, i32) {
         let shard = shard as i32;
-        ((shard * self.range).max(1), (shard + 1) * self.range)
+        ((shard * self.ids_per_shard).max(1), (shard + 1) * self.ids_per_shard)
     }
 
     fn shard_of(&self, id: i32) -> Option<usize> {
         (0..self.shards.len()).find(|&shard| {
-            let (first, end) = self.ids(shard);
+            let (first, end) = self.session_id_range(shard);
             (first..end).contains(&id)
         })
     }
@@ -155,10 +156,10 @@ impl Model {
     }
 
     pub(crate) fn begin(&mut self, request: &Request, now: i64) -> Context {
-        Context { version: request.version, body: self.classify(request, now) }
+        Context { version: request.version, state: self.classify(request, now) }
     }
 
-    fn classify(&mut self, request: &Request, now: i64) -> Body {
+    fn classify(&mut self, request: &Request, now: i64) -> ContextState {
         let metadata = request.metadata;
         if metadata.epoch == 0 || metadata.epoch == -1 {
             let shard = self.shard_of(metadata.session_id);
@@ -166,11 +167,11 @@ impl Model {
                 self.counts.closed += 1;
             }
             let mut entries = Vec::new();
-            put_all(&mut entries, request);
+            add_requested_partitions(&mut entries, request);
             if metadata.epoch == -1 {
-                return Body::Sessionless(entries);
+                return ContextState::Sessionless(entries);
             }
-            return Body::Full(RequestedSession {
+            return ContextState::Full(RequestedSession {
                 entries,
                 uses_topic_ids: request.uses_topic_ids(),
                 fetcher: request.fetcher,
@@ -180,29 +181,29 @@ impl Model {
         }
         let Some((shard, session)) = self.find(metadata.session_id) else {
             self.counts.not_found += 1;
-            return Body::Error(ErrorCode::FetchSessionIdNotFound);
+            return ContextState::Error(ErrorCode::FetchSessionIdNotFound);
         };
         if session.borrow().epoch != metadata.epoch {
             self.counts.invalid_epoch += 1;
-            return Body::Error(ErrorCode::InvalidFetchSessionEpoch);
+            return ContextState::Error(ErrorCode::InvalidFetchSessionEpoch);
         }
         if session.borrow().uses_topic_ids != request.uses_topic_ids() {
             self.counts.topic_id_error += 1;
-            return Body::Error(ErrorCode::FetchSessionTopicIdError);
+            return ContextState::Error(ErrorCode::FetchSessionTopicIdError);
         }
         let added = session.borrow_mut().update(request);
         if session.borrow().entries.is_empty() {
             self.shards[shard].remove(metadata.session_id);
             self.counts.closed += 1;
             let mut entries = Vec::new();
-            put_all(&mut entries, request);
-            return Body::Sessionless(entries);
+            add_requested_partitions(&mut entries, request);
+            return ContextState::Sessionless(entries);
         }
         self.shards[shard].touch(&session, now);
         {
             let mut session = session.borrow_mut();
             session.epoch = next_epoch(metadata.epoch);
-            session.asked_by = request.fetcher;
+            session.last_fetcher = request.fetcher;
             session.profile = request.profile;
             for entry in &mut session.entries {
                 entry.resolve(request.names);
@@ -216,17 +217,16 @@ impl Model {
             self.shards[shard].remove(metadata.session_id);
             self.counts.over_limit += 1;
         }
-        Body::Incremental(session, next_epoch(metadata.epoch))
+        ContextState::Incremental(session, next_epoch(metadata.epoch))
     }
 
     /// The partitions to read, in order.
-    pub(crate) fn visit(context: &Context) -> Vec<Entry> {
-        match &context.body {
-            Body::Error(_) => Vec::new(),
-            Body::Sessionless(entries) | Body::Full(RequestedSession { entries, .. }) => {
-                entries.clone()
-            }
-            Body::Incremental(session, epoch) => {
+    pub(crate) fn visit(context: &Context) -> Vec<SessionEntry> {
+        match &context.state {
+            ContextState::Error(_) => Vec::new(),
+            ContextState::Sessionless(entries)
+            | ContextState::Full(RequestedSession { entries, .. }) => entries.clone(),
+            ContextState::Incremental(session, epoch) => {
                 let session = session.borrow();
                 // The reads of a superseded fetch are ignored.
                 if session.epoch == *epoch { session.entries.clone() } else { Vec::new() }
@@ -235,23 +235,29 @@ impl Model {
     }
 
     /// Returns for each read result whether a response would include it now.
-    fn included(context: &Context, read_results: &[(Key, ReadResult)], commits: bool) -> Vec<bool> {
+    fn included(
+        context: &Context,
+        read_results: &[(PartitionKey, ReadResult)],
+        updates_reported: bool,
+    ) -> Vec<bool> {
         let uses_topic_ids = context.version >= 13;
-        let listed = |entries: &[Entry], key: &Key| {
+        let listed = |entries: &[SessionEntry], key: &PartitionKey| {
             entries.iter().any(|entry| entry.key.is_same(key, uses_topic_ids))
         };
-        match &context.body {
-            Body::Error(_) => read_results.iter().map(|_| false).collect(),
-            Body::Sessionless(entries) | Body::Full(RequestedSession { entries, .. }) => {
+        match &context.state {
+            ContextState::Error(_) => read_results.iter().map(|_| false).collect(),
+            ContextState::Sessionless(entries)
+            | ContextState::Full(RequestedSession { entries, .. }) => {
                 read_results.iter().map(|(key, _)| listed(entries, key)).collect()
             }
-            Body::Incremental(session, epoch) => {
+            ContextState::Incremental(session, epoch) => {
                 let mut session = session.borrow_mut();
                 let is_current = session.epoch == *epoch;
-                let mut include = |(key, read_result): &(Key, ReadResult)| {
+                let mut include = |(key, read_result): &(PartitionKey, ReadResult)| {
                     let entry = session.entry_mut(key);
-                    let includes = entry.is_some_and(|entry| entry.includes(read_result, commits));
-                    if includes && commits && read_result.records > 0 {
+                    let includes =
+                        entry.is_some_and(|entry| entry.includes(read_result, updates_reported));
+                    if includes && updates_reported && read_result.records > 0 {
                         session.move_to_end(key);
                     }
                     includes
@@ -262,7 +268,10 @@ impl Model {
     }
 
     /// Returns the length of the response body plus 4.
-    pub(crate) fn response_size(context: &Context, read_results: &[(Key, ReadResult)]) -> u64 {
+    pub(crate) fn response_size(
+        context: &Context,
+        read_results: &[(PartitionKey, ReadResult)],
+    ) -> u64 {
         let included = Self::included(context, read_results, false);
         let included_partitions: Vec<ResponsePartition<'_>> = read_results
             .iter()
@@ -275,12 +284,12 @@ impl Model {
         4 + encode(context.version, 0, 0, &included_partitions).len() as u64
     }
 
-    /// Finishes the fetch. A new session gets `offered_id`, which must be unused.
+    /// Finishes the fetch. A new session gets `new_session_id`, which must be unused.
     pub(crate) fn finish(
         &mut self,
         context: &Context,
-        read_results: &[(Key, ReadResult)],
-        offered_id: i32,
+        read_results: &[(PartitionKey, ReadResult)],
+        new_session_id: i32,
         now: i64,
     ) -> Response {
         let mut response = Response {
@@ -290,13 +299,13 @@ impl Model {
             evicted: None,
             included: Self::included(context, read_results, true),
         };
-        match &context.body {
-            Body::Error(error) => response.error = *error,
-            Body::Sessionless(_) => {}
-            Body::Full(builder) => {
-                self.create(builder, read_results, offered_id, now, &mut response);
+        match &context.state {
+            ContextState::Error(error) => response.error = *error,
+            ContextState::Sessionless(_) => {}
+            ContextState::Full(requested_session) => {
+                self.create(requested_session, read_results, new_session_id, now, &mut response);
             }
-            Body::Incremental(session, epoch) => {
+            ContextState::Incremental(session, epoch) => {
                 let session = session.borrow();
                 response.session_id = session.id;
                 if session.epoch != *epoch {
@@ -309,43 +318,48 @@ impl Model {
 
     fn create(
         &mut self,
-        builder: &RequestedSession,
-        read_results: &[(Key, ReadResult)],
-        offered_id: i32,
+        requested_session: &RequestedSession,
+        read_results: &[(PartitionKey, ReadResult)],
+        new_session_id: i32,
         now: i64,
         response: &mut Response,
     ) {
         // A partition that is read twice gets one entry.
-        let mut entries: Vec<Entry> = Vec::new();
+        let mut entries: Vec<SessionEntry> = Vec::new();
         for (key, read_result) in read_results {
-            let is_match = |entry: &&Entry| entry.key.is_same(key, builder.uses_topic_ids);
-            let Some(requested) = builder.entries.iter().find(is_match) else { continue };
+            let is_match =
+                |entry: &&SessionEntry| entry.key.is_same(key, requested_session.uses_topic_ids);
+            let Some(requested) = requested_session.entries.iter().find(is_match) else { continue };
             let mut entry = requested.clone();
             entry.high_watermark = read_result.high_watermark;
             entry.log_start = read_result.log_start;
-            let at =
-                entries.iter().position(|entry| entry.key.is_same(key, builder.uses_topic_ids));
-            match at {
-                Some(at) => entries[at] = entry,
+            let index = entries
+                .iter()
+                .position(|entry| entry.key.is_same(key, requested_session.uses_topic_ids));
+            match index {
+                Some(index) => entries[index] = entry,
                 None => entries.push(entry),
             }
         }
-        let of_principal =
-            self.sessions().iter().filter(|it| it.borrow().principal == builder.principal).count();
+        let principal_sessions = self
+            .sessions()
+            .iter()
+            .filter(|it| it.borrow().principal == requested_session.principal)
+            .count();
         if entries.len() > self.limits.session_partitions as usize
             || self.partitions() as u64 + entries.len() as u64 > self.limits.cached_partitions
-            || of_principal >= self.limits.principal_sessions as usize
+            || principal_sessions >= self.limits.principal_sessions as usize
         {
-            self.counts.refused += 1;
+            self.counts.rejected += 1;
             return;
         }
         let shard_index = (self.next_shard & i32::MAX) as usize % self.shards.len();
         self.next_shard = self.next_shard.wrapping_add(1);
-        let ids = self.ids(shard_index);
+        let ids = self.session_id_range(shard_index);
         let shard = &mut self.shards[shard_index];
-        let is_privileged = builder.fetcher == FetcherKind::Follower;
+        let is_privileged = requested_session.fetcher == FetcherKind::Follower;
         let Ok(evicted) = shard.try_evict(is_privileged, entries.len() as i64, now) else {
-            self.counts.refused += 1;
+            self.counts.rejected += 1;
             return;
         };
         if let Some((id, reason)) = evicted {
@@ -357,16 +371,16 @@ impl Model {
             } += 1;
         }
         assert!(
-            (ids.0..ids.1).contains(&offered_id) && shard.find(offered_id).is_none(),
-            "shard {shard_index} cannot issue the id {offered_id}"
+            (ids.0..ids.1).contains(&new_session_id) && shard.find(new_session_id).is_none(),
+            "shard {shard_index} cannot issue the id {new_session_id}"
         );
         let session = Rc::new(RefCell::new(Session {
-            id: offered_id,
-            fetcher: builder.fetcher,
-            asked_by: builder.fetcher,
-            principal: builder.principal,
-            profile: builder.profile,
-            uses_topic_ids: builder.uses_topic_ids,
+            id: new_session_id,
+            fetcher: requested_session.fetcher,
+            last_fetcher: requested_session.fetcher,
+            principal: requested_session.principal,
+            profile: requested_session.profile,
+            uses_topic_ids: requested_session.uses_topic_ids,
             entries,
             created: now,
             last_used: now,
@@ -376,7 +390,7 @@ impl Model {
         shard.sessions.push(Rc::clone(&session));
         shard.touch(&session, now);
         self.counts.created += 1;
-        response.session_id = offered_id;
+        response.session_id = new_session_id;
         response.evicted = evicted;
     }
 
@@ -388,7 +402,7 @@ impl Model {
             evicted: None,
             included: Vec::new(),
         };
-        if let Body::Incremental(session, epoch) = &context.body {
+        if let ContextState::Incremental(session, epoch) = &context.state {
             let session = session.borrow();
             response.session_id = session.id;
             if session.epoch != *epoch {
@@ -408,24 +422,24 @@ impl Model {
 
 impl Context {
     pub(crate) const fn kind(&self) -> ContextKind {
-        match self.body {
-            Body::Error(_) => ContextKind::Error,
-            Body::Sessionless(_) => ContextKind::Sessionless,
-            Body::Full(_) => ContextKind::Full,
-            Body::Incremental(..) => ContextKind::Incremental,
+        match self.state {
+            ContextState::Error(_) => ContextKind::Error,
+            ContextState::Sessionless(_) => ContextKind::Sessionless,
+            ContextState::Full(_) => ContextKind::Full,
+            ContextState::Incremental(..) => ContextKind::Incremental,
         }
     }
 
     pub(crate) const fn error(&self) -> ErrorCode {
-        match self.body {
-            Body::Error(error) => error,
+        match self.state {
+            ContextState::Error(error) => error,
             _ => ErrorCode::None,
         }
     }
 
     pub(crate) fn session_id(&self) -> i32 {
-        match &self.body {
-            Body::Incremental(session, _) => session.borrow().id,
+        match &self.state {
+            ContextState::Incremental(session, _) => session.borrow().id,
             _ => 0,
         }
     }

@@ -1,14 +1,14 @@
 //! One session, as a list with linear search.
 
 use crate::model::read_result::ReadResult;
-use crate::model::request::{Key, Request};
-use crate::model::topic_set::{NameMap, look_up};
+use crate::model::request::{PartitionKey, Request};
+use crate::model::topic_set::{TopicNamesById, resolve_topic_name};
 use kafka_coordination::fetch::{FetchParams, FetcherKind, Profile};
 
 /// A partition of a session.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Entry {
-    pub(crate) key: Key,
+pub(crate) struct SessionEntry {
+    pub(crate) key: PartitionKey,
     /// Whether the topic name is resolved. Always true in a session without topic ids.
     pub(crate) is_resolved: bool,
     pub(crate) params: FetchParams,
@@ -16,9 +16,9 @@ pub(crate) struct Entry {
     pub(crate) log_start: i64,
 }
 
-impl Entry {
+impl SessionEntry {
     /// The entry for a requested partition, with no offsets reported yet.
-    pub(crate) fn new(key: &Key, params: FetchParams, request: &Request) -> Self {
+    pub(crate) fn new(key: &PartitionKey, params: FetchParams, request: &Request) -> Self {
         let mut entry = Self {
             key: key.clone(),
             is_resolved: true,
@@ -37,11 +37,11 @@ impl Entry {
     }
 
     /// Resolves the topic name. A resolved name never changes.
-    pub(crate) fn resolve(&mut self, names: NameMap) {
+    pub(crate) fn resolve(&mut self, names: TopicNamesById) {
         if self.is_resolved {
             return;
         }
-        if let Some(name) = look_up(names, self.key.id) {
+        if let Some(name) = resolve_topic_name(names, self.key.id) {
             name.as_str().clone_into(&mut self.key.name);
             self.is_resolved = true;
         }
@@ -51,18 +51,19 @@ impl Entry {
         self.is_resolved.then_some(self.key.name.as_str())
     }
 
-    /// Whether a response includes the read result. If `commits`, caches its offsets as reported.
-    pub(crate) fn includes(&mut self, read_result: &ReadResult, commits: bool) -> bool {
+    /// Whether a response includes the read result. If `updates_reported`, caches its offsets as
+    /// the last reported offsets.
+    pub(crate) fn includes(&mut self, read_result: &ReadResult, updates_reported: bool) -> bool {
         let mut includes = read_result.records > 0;
         if self.high_watermark != read_result.high_watermark {
             includes = true;
-            if commits {
+            if updates_reported {
                 self.high_watermark = read_result.high_watermark;
             }
         }
         if self.log_start != read_result.log_start {
             includes = true;
-            if commits {
+            if updates_reported {
                 self.log_start = read_result.log_start;
             }
         }
@@ -71,7 +72,7 @@ impl Entry {
         }
         if read_result.error.code() != 0 {
             includes = true;
-            if commits {
+            if updates_reported {
                 self.high_watermark = -1;
             }
         }
@@ -93,13 +94,16 @@ fn normalize_epochs(params: FetchParams) -> FetchParams {
 
 /// Adds a request's partitions to `entries`. A duplicate key keeps its first position and takes its
 /// last parameters. Returns the number of new entries.
-pub(crate) fn put_all(entries: &mut Vec<Entry>, request: &Request) -> usize {
+pub(crate) fn add_requested_partitions(
+    entries: &mut Vec<SessionEntry>,
+    request: &Request,
+) -> usize {
     let before = entries.len();
     for (key, params) in &request.requested {
-        let is_match = |entry: &&mut Entry| entry.key.is_same(key, request.uses_topic_ids());
+        let is_match = |entry: &&mut SessionEntry| entry.key.is_same(key, request.uses_topic_ids());
         match entries.iter_mut().find(is_match) {
             Some(entry) => entry.params = normalize_epochs(*params),
-            None => entries.push(Entry::new(key, *params, request)),
+            None => entries.push(SessionEntry::new(key, *params, request)),
         }
     }
     entries.len() - before
@@ -111,11 +115,11 @@ pub(crate) struct Session {
     pub(crate) id: i32,
     pub(crate) fetcher: FetcherKind,
     /// Whether a consumer or a follower sent the last request.
-    pub(crate) asked_by: FetcherKind,
+    pub(crate) last_fetcher: FetcherKind,
     pub(crate) principal: u64,
     pub(crate) profile: Profile,
     pub(crate) uses_topic_ids: bool,
-    pub(crate) entries: Vec<Entry>,
+    pub(crate) entries: Vec<SessionEntry>,
     pub(crate) created: i64,
     pub(crate) last_used: i64,
     pub(crate) epoch: i32,
@@ -130,22 +134,22 @@ impl Session {
 
     /// Applies an accepted request's lists; returns how many partitions it added.
     pub(crate) fn update(&mut self, request: &Request) -> usize {
-        let added = put_all(&mut self.entries, request);
+        let added = add_requested_partitions(&mut self.entries, request);
         for key in &request.forgotten {
             self.entries.retain(|entry| !entry.key.is_same(key, self.uses_topic_ids));
         }
         added
     }
 
-    pub(crate) fn entry_mut(&mut self, key: &Key) -> Option<&mut Entry> {
+    pub(crate) fn entry_mut(&mut self, key: &PartitionKey) -> Option<&mut SessionEntry> {
         let uses_topic_ids = self.uses_topic_ids;
         self.entries.iter_mut().find(|entry| entry.key.is_same(key, uses_topic_ids))
     }
 
-    pub(crate) fn move_to_end(&mut self, key: &Key) {
-        let at = |entry: &Entry| entry.key.is_same(key, self.uses_topic_ids);
-        if let Some(at) = self.entries.iter().position(at) {
-            let entry = self.entries.remove(at);
+    pub(crate) fn move_to_end(&mut self, key: &PartitionKey) {
+        let is_match = |entry: &SessionEntry| entry.key.is_same(key, self.uses_topic_ids);
+        if let Some(index) = self.entries.iter().position(is_match) {
+            let entry = self.entries.remove(index);
             self.entries.push(entry);
         }
     }

@@ -81,8 +81,8 @@ impl Shard {
     /// Removes a session. Returns whether it existed.
     pub(crate) fn remove(&mut self, id: i32) -> bool {
         let is_match = |session: &SharedSession| session.borrow().id == id;
-        let Some(at) = self.sessions.iter().position(is_match) else { return false };
-        let session = self.sessions.remove(at);
+        let Some(index) = self.sessions.iter().position(is_match) else { return false };
+        let session = self.sessions.remove(index);
         let session = session.borrow();
         let eviction_key = (session.is_privileged(), session.cached_size, id);
         self.eviction_maps.last_used.remove(&(session.last_used, id));
@@ -112,11 +112,11 @@ impl Shard {
         } else {
             &self.eviction_maps.evictable_by_all
         };
-        let &least = evictable.first().ok_or(())?;
-        if (is_privileged, size, 0) < least {
+        let &lowest_priority = evictable.first().ok_or(())?;
+        if (is_privileged, size, 0) < lowest_priority {
             return Err(());
         }
-        let (victim_is_privileged, _, id) = least;
+        let (victim_is_privileged, _, id) = lowest_priority;
         let reason = if victim_is_privileged == is_privileged {
             EvictionReason::Smaller
         } else {

@@ -1,18 +1,18 @@
-//! Two caches on one simulated broker. The `full` cache visits every partition of a session in each
-//! fetch, and the `tracked` cache only those that may have changed. Their observable behaviour must
-//! be equal.
+//! Two fetch session caches on one simulated broker. The `untracked` cache visits (reads) every
+//! partition of a session in each fetch. The `tracked` cache uses change tracking, and visits only
+//! the partitions that are marked as changed. Their observable behaviour must be equal.
 
 use super::broker_state::{BrokerState, Event};
 use super::fetcher::{
-    End, FETCHERS, FetchPlan, Fetcher, Operation, TimedOperation, key, offset, params,
+    Completion, FETCHER_COUNT, FetchSpec, Fetcher, Operation, TimedOperation, key, offset, params,
 };
 use super::log::{FOLLOWERS, FollowerProgress, Log};
-use super::progress::Progress;
-use super::read::{FetchOrigin, Outcome, ReadPass};
-use super::rule::Rule;
+use super::progress::ReplicaProgress;
+use super::read::{FetchOrigin, PartitionOutcome, ReadPass};
+use super::rule::VisitRule;
 use crate::model::driver::visit;
 use crate::model::read_result::ReadResult;
-use crate::model::request::{Key, Request};
+use crate::model::request::{PartitionKey, Request};
 use kafka_coordination::fetch::{
     CacheConfig, CacheState, CachedPartition, Change, ChangeTracking, ContextKind, FetchAnswer,
     FetchCache, FetchContext, FetchMetadata, FetcherKind, PartitionRead, Profile, Retention,
@@ -27,7 +27,7 @@ use std::fmt::Debug;
 pub(crate) type Comparison = Result<(), String>;
 
 /// One of the two caches, and the follower progress that its broker has recorded.
-struct Side {
+struct CacheInstance {
     cache: FetchCache,
     random: Pcg64Mcg,
     progress: FollowerProgress,
@@ -41,7 +41,7 @@ struct DelayedFetch {
     fetcher: usize,
     session_id: i32,
     epoch: i32,
-    full: FetchContext,
+    untracked: FetchContext,
     tracked: FetchContext,
     min_bytes: i64,
     max_bytes: i64,
@@ -50,17 +50,17 @@ struct DelayedFetch {
 /// The two caches, the simulated broker and its fetchers.
 pub(crate) struct CachePair {
     broker_state: BrokerState,
-    full: Side,
-    tracked: Side,
+    untracked: CacheInstance,
+    tracked: CacheInstance,
     fetchers: Vec<Fetcher>,
-    waiting: Vec<DelayedFetch>,
+    delayed: Vec<DelayedFetch>,
     now: i64,
     /// The rule that is disabled for the tracked cache or its host.
-    disabled: Option<Rule>,
+    disabled_rule: Option<VisitRule>,
     /// The broker id of the follower that owns each session, by session id.
     owners: BTreeMap<i32, i32>,
     /// Whether a session was used by a fetcher other than its owner.
-    has_foreign_request: bool,
+    has_non_owner_request: bool,
 }
 
 fn config(tracking: ChangeTracking) -> CacheConfig {
@@ -72,7 +72,7 @@ fn config(tracking: ChangeTracking) -> CacheConfig {
         .with_change_tracking(tracking)
 }
 
-impl Side {
+impl CacheInstance {
     fn new(tracking: ChangeTracking) -> Self {
         Self {
             cache: FetchCache::new(config(tracking)),
@@ -95,31 +95,31 @@ impl Side {
     }
 }
 
-fn equal<T: PartialEq + Debug>(what: &str, full: &T, tracked: &T) -> Comparison {
-    if full == tracked {
+fn check_equal<T: PartialEq + Debug>(what: &str, untracked: &T, tracked: &T) -> Comparison {
+    if untracked == tracked {
         return Ok(());
     }
-    Err(format!("{what}\n  full:    {full:?}\n  tracked: {tracked:?}"))
+    Err(format!("{what}\n  untracked: {untracked:?}\n  tracked:   {tracked:?}"))
 }
 
 impl CachePair {
-    pub(crate) fn new(disabled: Option<Rule>) -> Self {
+    pub(crate) fn new(disabled_rule: Option<VisitRule>) -> Self {
         Self {
             broker_state: BrokerState::new(),
-            full: Side::new(ChangeTracking::Off),
-            tracked: Side::new(ChangeTracking::On),
-            fetchers: (0..FETCHERS).map(Fetcher::new).collect(),
-            waiting: Vec::new(),
+            untracked: CacheInstance::new(ChangeTracking::Off),
+            tracked: CacheInstance::new(ChangeTracking::On),
+            fetchers: (0..FETCHER_COUNT).map(Fetcher::new).collect(),
+            delayed: Vec::new(),
             now: 1000,
-            disabled,
+            disabled_rule,
             owners: BTreeMap::new(),
-            has_foreign_request: false,
+            has_non_owner_request: false,
         }
     }
 
-    /// Returns how many partitions the full and the tracked cache have visited.
+    /// Returns how many partitions the untracked and the tracked cache have visited.
     pub(crate) const fn visits(&self) -> (usize, usize) {
-        (self.full.visits, self.tracked.visits)
+        (self.untracked.visits, self.tracked.visits)
     }
 
     pub(crate) fn run(&mut self, operations: &[TimedOperation]) -> Comparison {
@@ -138,42 +138,42 @@ impl CachePair {
 
     fn step(&mut self, operation: &Operation) -> Comparison {
         match operation {
-            Operation::Fetch(plan) => self.fetch(plan),
+            Operation::Fetch(spec) => self.fetch(spec),
             Operation::Event(event) => self.apply_event(*event),
-            Operation::Expire(at, end) => {
-                let Some(at) = usize::from(*at).checked_rem(self.waiting.len()) else {
+            Operation::Expire(index, completion) => {
+                let Some(index) = usize::from(*index).checked_rem(self.delayed.len()) else {
                     return Ok(());
                 };
-                self.expire(at, *end)
+                self.expire(index, *completion)
             }
         }
     }
 
-    fn expire(&mut self, at: usize, end: End) -> Comparison {
-        let waiting = self.waiting.remove(at);
-        let passes = self.read(&waiting);
-        self.complete(waiting, &passes, end)
+    fn expire(&mut self, index: usize, completion: Completion) -> Comparison {
+        let delayed = self.delayed.remove(index);
+        let passes = self.read(&delayed);
+        self.complete(delayed, &passes, completion)
     }
 
     /// Whether the tracked cache may be exported and re-imported, which invalidates open contexts.
     fn is_reimported(&self) -> bool {
-        self.disabled.is_some_and(Rule::is_implemented_by_cache)
+        self.disabled_rule.is_some_and(VisitRule::is_implemented_by_cache)
     }
 
-    fn request(&mut self, plan: &FetchPlan) -> Request {
-        let fetcher = &mut self.fetchers[plan.fetcher];
-        if let Some(how) = plan.origin_change {
-            fetcher.change_origin(&self.broker_state, how);
+    fn request(&mut self, spec: &FetchSpec) -> Request {
+        let fetcher = &mut self.fetchers[spec.fetcher];
+        if let Some(bits) = spec.origin_change {
+            fetcher.change_origin(&self.broker_state, bits);
         }
-        if plan.restarts {
+        if spec.restarts_session {
             fetcher.restart();
         }
         if fetcher.metadata.is_full() {
-            fetcher.by_id = plan.by_id;
+            fetcher.uses_topic_ids = spec.uses_topic_ids;
         }
         let mut requested = Vec::new();
-        if plan.advances {
-            for (key, offset) in core::mem::take(&mut fetcher.next) {
+        if spec.advances_offsets {
+            for (key, offset) in core::mem::take(&mut fetcher.next_offsets) {
                 fetcher.set_offset(&key, offset);
                 let epoch = self.broker_state.logs.get(&(key.name.clone(), key.partition));
                 let params = kafka_coordination::fetch::FetchParams {
@@ -188,14 +188,14 @@ impl CachePair {
                 requested.push((key, params));
             }
         }
-        for it in &plan.requested {
+        for it in &spec.requested {
             let key = key(&self.broker_state, it.topic, it.partition);
             let offset = offset(&self.broker_state, fetcher, &key, it.offset);
             fetcher.set_offset(&key, offset);
             let params = params(&self.broker_state, &key, offset, it);
             requested.push((key, params));
         }
-        let forgotten: Vec<Key> = plan
+        let forgotten: Vec<PartitionKey> = spec
             .forgotten
             .iter()
             .map(|&(topic, partition)| key(&self.broker_state, topic, partition))
@@ -203,10 +203,10 @@ impl CachePair {
         for key in &forgotten {
             fetcher.forget(key);
         }
-        let origin = self.fetchers[plan.sender.unwrap_or(plan.fetcher)].origin;
-        let fetcher = &self.fetchers[plan.fetcher];
+        let origin = self.fetchers[spec.sender.unwrap_or(spec.fetcher)].origin;
+        let fetcher = &self.fetchers[spec.fetcher];
         Request {
-            version: if fetcher.by_id { 17 } else { 12 },
+            version: if fetcher.uses_topic_ids { 17 } else { 12 },
             metadata: fetcher.metadata,
             fetcher: origin.kind(),
             profile: origin.profile(),
@@ -217,55 +217,57 @@ impl CachePair {
         }
     }
 
-    fn fetch(&mut self, plan: &FetchPlan) -> Comparison {
-        let at = self.waiting.iter().position(|it| it.fetcher == plan.fetcher);
-        if let (Some(at), false) = (at, plan.supersedes) {
-            self.expire(at, End::Respond)?;
+    fn fetch(&mut self, spec: &FetchSpec) -> Comparison {
+        let index = self.delayed.iter().position(|it| it.fetcher == spec.fetcher);
+        if let (Some(index), false) = (index, spec.supersedes_previous) {
+            self.expire(index, Completion::Respond)?;
         }
-        let request = self.request(plan);
-        let origin = self.fetchers[plan.sender.unwrap_or(plan.fetcher)].origin;
+        let request = self.request(spec);
+        let origin = self.fetchers[spec.sender.unwrap_or(spec.fetcher)].origin;
         let before = self.tracked.cache.export();
-        self.record_quiet_times(&request);
-        self.has_foreign_request |= plan.sender.is_some();
-        let (full, tracked) = self.begin(&request);
-        equal("kind", &full.kind(), &tracked.kind())?;
-        equal("error", &full.error(), &tracked.error())?;
-        equal("session", &full.session_id(), &tracked.session_id())?;
-        equal("partitions", &full.partition_count(), &tracked.partition_count())?;
-        let fetcher = &mut self.fetchers[plan.fetcher];
-        match full.kind() {
+        self.record_last_skip_times(&request);
+        self.has_non_owner_request |= spec.sender.is_some();
+        let (untracked, tracked) = self.begin(&request);
+        check_equal("kind", &untracked.kind(), &tracked.kind())?;
+        check_equal("error", &untracked.error(), &tracked.error())?;
+        check_equal("session", &untracked.session_id(), &tracked.session_id())?;
+        check_equal("partitions", &untracked.partition_count(), &tracked.partition_count())?;
+        let fetcher = &mut self.fetchers[spec.fetcher];
+        match untracked.kind() {
             ContextKind::Incremental => {
                 fetcher.metadata = fetcher.metadata.next_incremental();
             }
             ContextKind::Error | ContextKind::Sessionless => {
                 fetcher.metadata = FetchMetadata::INITIAL;
                 fetcher.offsets.clear();
-                fetcher.next.clear();
+                fetcher.next_offsets.clear();
             }
             _ => fetcher.metadata = FetchMetadata::INITIAL,
         }
-        let waiting = DelayedFetch {
+        let delayed = DelayedFetch {
             origin,
-            fetcher: plan.fetcher,
-            session_id: full.session_id(),
+            fetcher: spec.fetcher,
+            session_id: untracked.session_id(),
             epoch: FetchMetadata::next_epoch(request.metadata.epoch),
-            full,
+            untracked,
             tracked,
-            min_bytes: plan.min_bytes,
-            max_bytes: plan.max_bytes,
+            min_bytes: spec.min_bytes,
+            max_bytes: spec.max_bytes,
         };
-        let passes = self.read(&waiting);
-        self.record(origin, &passes)?;
-        let waits = plan.waits && !self.is_reimported();
-        if Self::can_complete(&waiting, &passes, waits)? || self.is_reimported() {
-            if let Some(event) = plan.event_before_response {
+        let passes = self.read(&delayed);
+        self.record_follower_progress(origin, &passes)?;
+        let may_be_delayed = spec.may_be_delayed && !self.is_reimported();
+        if Self::can_complete(&delayed, &passes, may_be_delayed)? || self.is_reimported() {
+            if let Some(event) = spec.event_before_response {
                 self.apply_event(event)?;
             }
-            self.complete(waiting, &passes, plan.end)?;
+            self.complete(delayed, &passes, spec.completion)?;
         } else {
-            self.waiting.push(waiting);
+            self.delayed.push(delayed);
         }
-        if self.disabled == Some(Rule::ListedInRequest) && plan.end != End::Respond {
+        if self.disabled_rule == Some(VisitRule::ListedInRequest)
+            && spec.completion != Completion::Respond
+        {
             self.clear_marks_of_request(&request, &before);
         }
         Ok(())
@@ -275,74 +277,78 @@ impl CachePair {
         let now = self.now();
         let broker_state = &self.broker_state;
         let names = |id| broker_state.name_of(id);
-        let full = request.begin_with(&mut self.full.cache, &names, now);
+        let untracked = request.begin_with(&mut self.untracked.cache, &names, now);
         let mut request = request.clone();
-        if self.disabled == Some(Rule::ProfileChange) {
+        if self.disabled_rule == Some(VisitRule::ProfileChange) {
             request.profile = Profile { read_committed: true, host: 0 };
         }
         let tracked = request.begin_with(&mut self.tracked.cache, &names, now);
-        (full, tracked)
+        (untracked, tracked)
     }
 
-    /// Copies a partition's quiet time (the time of the last fetch that skipped it as unchanged)
-    /// into the follower's progress, before the tracked cache discards that time.
-    fn record_quiet_time(&mut self, session_id: i32, key: &Key) {
+    /// Copies the time of the last fetch that skipped a partition as unchanged (`quiet_at`) into
+    /// the follower's progress, before the tracked cache discards that time.
+    fn record_last_skip_time(&mut self, session_id: i32, key: &PartitionKey) {
         let Some(&broker) = self.owners.get(&session_id) else { return };
         let log = self.broker_state.logs.get(&(key.name.clone(), key.partition));
-        let Side { cache, progress, .. } = &mut self.tracked;
-        let at = cache.quiet_at(session_id, key.id, &key.name, key.partition);
-        if let (Some(at), Some(log)) = (at, log) {
+        let CacheInstance { cache, progress, .. } = &mut self.tracked;
+        let skip_time = cache.quiet_at(session_id, key.id, &key.name, key.partition);
+        if let (Some(skip_time), Some(log)) = (skip_time, log) {
             let progress = progress.entry((broker, key.name.clone(), key.partition)).or_default();
-            progress.was_quiet(log.end, at.as_millis());
+            progress.record_skipped_fetch(log.end_offset, skip_time.as_millis());
         }
     }
 
-    /// Records the quiet times of all partitions that a request lists, forgets or closes.
-    fn record_quiet_times(&mut self, request: &Request) {
+    /// Records the last skip times of all partitions that a request lists, forgets or closes.
+    fn record_last_skip_times(&mut self, request: &Request) {
         let session_id = request.metadata.session_id;
         if request.metadata.is_full() {
             let logs = self.broker_state.logs.iter();
-            let keys = logs.map(|((name, partition), log)| Key {
+            let keys = logs.map(|((name, partition), log)| PartitionKey {
                 id: log.topic_id,
                 name: name.clone(),
                 partition: *partition,
             });
             for key in keys.collect::<Vec<_>>() {
-                self.record_quiet_time(session_id, &key);
+                self.record_last_skip_time(session_id, &key);
             }
         }
         for key in request.requested.iter().map(|(key, _)| key).chain(&request.forgotten) {
-            self.record_quiet_time(session_id, key);
+            self.record_last_skip_time(session_id, key);
         }
     }
 
-    fn read(&mut self, waiting: &DelayedFetch) -> (ReadPass, ReadPass) {
+    fn read(&mut self, delayed: &DelayedFetch) -> (ReadPass, ReadPass) {
         let (broker_state, origin, max_bytes) =
-            (&self.broker_state, waiting.origin, waiting.max_bytes);
-        let full = self.full.read(broker_state, origin, &waiting.full, max_bytes);
-        let tracked = self.tracked.read(broker_state, origin, &waiting.tracked, max_bytes);
+            (&self.broker_state, delayed.origin, delayed.max_bytes);
+        let untracked = self.untracked.read(broker_state, origin, &delayed.untracked, max_bytes);
+        let tracked = self.tracked.read(broker_state, origin, &delayed.tracked, max_bytes);
         for outcome in &tracked.outcomes {
-            self.record_quiet_time(waiting.session_id, &outcome.visited.key);
+            self.record_last_skip_time(delayed.session_id, &outcome.visited.key);
         }
-        (full, tracked)
+        (untracked, tracked)
     }
 
     /// Records a follower's progress, as the leader does at the first read of its fetch.
-    fn record(&mut self, origin: FetchOrigin, passes: &(ReadPass, ReadPass)) -> Comparison {
+    fn record_follower_progress(
+        &mut self,
+        origin: FetchOrigin,
+        passes: &(ReadPass, ReadPass),
+    ) -> Comparison {
         let FetchOrigin::Follower { broker, .. } = origin else {
             return Ok(());
         };
-        for (side, pass) in [(&mut self.full, &passes.0), (&mut self.tracked, &passes.1)] {
+        for (instance, pass) in [(&mut self.untracked, &passes.0), (&mut self.tracked, &passes.1)] {
             for outcome in &pass.outcomes {
-                let Some(end) = outcome.leader_log_end else { continue };
+                let Some(log_end) = outcome.leader_log_end else { continue };
                 let key = &outcome.visited.key;
                 let progress =
-                    side.progress.entry((broker, key.name.clone(), key.partition)).or_default();
-                progress.fetched(outcome.visited.params.fetch_offset, end, self.now);
+                    instance.progress.entry((broker, key.name.clone(), key.partition)).or_default();
+                progress.record_fetch(outcome.visited.params.fetch_offset, log_end, self.now);
             }
         }
         // Followers that may rejoin the ISR are checked with each of their fetches.
-        let candidates = |pass: &ReadPass| -> Vec<Key> {
+        let candidates = |pass: &ReadPass| -> Vec<PartitionKey> {
             let outcomes = pass.outcomes.iter();
             let candidates = outcomes.filter(|outcome| {
                 let offset = outcome.visited.params.fetch_offset;
@@ -353,99 +359,113 @@ impl CachePair {
             });
             candidates.map(|outcome| outcome.visited.key.clone()).collect()
         };
-        equal("ISR candidates", &candidates(&passes.0), &candidates(&passes.1))
+        check_equal("ISR candidates", &candidates(&passes.0), &candidates(&passes.1))
     }
 
     fn can_complete(
-        waiting: &DelayedFetch,
+        delayed: &DelayedFetch,
         passes: &(ReadPass, ReadPass),
-        waits: bool,
+        may_be_delayed: bool,
     ) -> Result<bool, String> {
-        let due = |pass: &ReadPass, context: &FetchContext| {
-            pass.can_complete(context.partition_count(), waiting.min_bytes, waits)
+        let is_ready = |pass: &ReadPass, context: &FetchContext| {
+            pass.can_complete(context.partition_count(), delayed.min_bytes, may_be_delayed)
         };
-        let (full, tracked) = (due(&passes.0, &waiting.full), due(&passes.1, &waiting.tracked));
-        equal("completion", &full, &tracked)?;
-        Ok(full)
+        let (untracked, tracked) =
+            (is_ready(&passes.0, &delayed.untracked), is_ready(&passes.1, &delayed.tracked));
+        check_equal("completion", &untracked, &tracked)?;
+        Ok(untracked)
     }
 
     /// Completes a fetch on both caches, and compares the responses and their sizes.
     fn complete(
         &mut self,
-        waiting: DelayedFetch,
+        delayed: DelayedFetch,
         passes: &(ReadPass, ReadPass),
-        end: End,
+        completion: Completion,
     ) -> Comparison {
         let now = self.now();
-        let DelayedFetch { full, tracked, .. } = waiting;
-        let kind = full.kind();
-        let full_reads = Self::reads(&self.full, None, &full, &passes.0);
-        let tracked_reads = Self::reads(&self.tracked, self.disabled, &tracked, &passes.1);
-        let size = |side: &Side, context: &FetchContext, reads: &[(PartitionRead, &Outcome)]| {
+        let DelayedFetch { untracked, tracked, .. } = delayed;
+        let kind = untracked.kind();
+        let untracked_reads = Self::reads(&self.untracked, None, &untracked, &passes.0);
+        let tracked_reads = Self::reads(&self.tracked, self.disabled_rule, &tracked, &passes.1);
+        let size = |instance: &CacheInstance,
+                    context: &FetchContext,
+                    reads: &[(PartitionRead, &PartitionOutcome)]| {
             let reads: Vec<_> = reads.iter().map(|(read, _)| *read).collect();
-            side.cache.response_size(context, &reads)
+            instance.cache.response_size(context, &reads)
         };
-        equal(
+        check_equal(
             "size",
-            &size(&self.full, &full, &full_reads),
+            &size(&self.untracked, &untracked, &untracked_reads),
             &size(&self.tracked, &tracked, &tracked_reads),
         )?;
-        if end == End::Drop {
+        if completion == Completion::Drop {
             return Ok(());
         }
-        let full = self.full.respond(full, full_reads, end, now);
-        let tracked = self.tracked.respond(tracked, tracked_reads, end, now);
-        equal("response", &full.0, &tracked.0)?;
-        equal("included partitions", &full.1, &tracked.1)?;
-        let response = full.0;
-        let fetcher = &mut self.fetchers[waiting.fetcher];
-        if kind == ContextKind::Full && response.session_id != 0 && end == End::Respond {
+        let untracked = self.untracked.respond(untracked, untracked_reads, completion, now);
+        let tracked = self.tracked.respond(tracked, tracked_reads, completion, now);
+        check_equal("response", &untracked.0, &tracked.0)?;
+        check_equal("included partitions", &untracked.1, &tracked.1)?;
+        let response = untracked.0;
+        let fetcher = &mut self.fetchers[delayed.fetcher];
+        if kind == ContextKind::Full
+            && response.session_id != 0
+            && completion == Completion::Respond
+        {
             fetcher.metadata = FetchMetadata::new_incremental(response.session_id);
-            if let FetchOrigin::Follower { broker, .. } = waiting.origin {
+            if let FetchOrigin::Follower { broker, .. } = delayed.origin {
                 self.owners.insert(response.session_id, broker);
             }
             self.handle_eviction(&response);
         }
-        let fetcher = &mut self.fetchers[waiting.fetcher];
-        for (key, _, next) in &full.1 {
+        let fetcher = &mut self.fetchers[delayed.fetcher];
+        for (key, _, next) in &untracked.1 {
             let Some(next) = next else { continue };
-            let by_id = fetcher.by_id;
-            fetcher.next.retain(|(it, _)| !it.is_same(key, by_id));
-            fetcher.next.push((key.clone(), *next));
+            let uses_topic_ids = fetcher.uses_topic_ids;
+            fetcher.next_offsets.retain(|(it, _)| !it.is_same(key, uses_topic_ids));
+            fetcher.next_offsets.push((key.clone(), *next));
         }
-        if end == End::Respond && kind == ContextKind::Incremental && self.is_reimported() {
+        if completion == Completion::Respond
+            && kind == ContextKind::Incremental
+            && self.is_reimported()
+        {
             self.clear_marks_of_disabled_rule(response.session_id, &tracked.2);
         }
         Ok(())
     }
 
-    /// An evicted session loses its quiet times, so the follower's progress is copied from the full
-    /// side. Only a follower's larger session or a long idle time evicts a follower's session.
+    /// An evicted session loses its last skip times, so the follower's progress is copied from the
+    /// untracked cache. Only a follower's larger session or a long idle time evicts a follower's
+    /// session.
     fn handle_eviction(&mut self, response: &FetchAnswer) {
         let evicted = response.evicted.and_then(|it| self.owners.get(&it.session_id));
         if let Some(&evicted) = evicted {
-            let full = self.full.progress.iter();
-            let of_evicted = full.filter(|((broker, _, _), _)| *broker == evicted);
-            self.tracked.progress.extend(of_evicted.map(|(key, it)| (key.clone(), *it)));
+            let untracked = self.untracked.progress.iter();
+            let evicted_progress = untracked.filter(|((broker, _, _), _)| *broker == evicted);
+            self.tracked.progress.extend(evicted_progress.map(|(key, it)| (key.clone(), *it)));
         }
     }
 
-    /// Returns the reads of a pass, as the host passes them to the cache.
+    /// Returns the results of a read pass, as the host passes them to the cache.
     fn reads<'a>(
-        side: &Side,
-        disabled: Option<Rule>,
+        instance: &CacheInstance,
+        disabled_rule: Option<VisitRule>,
         context: &FetchContext,
         pass: &'a ReadPass,
-    ) -> Vec<(PartitionRead, &'a Outcome)> {
-        let mut slots = side.cache.slots(context);
+    ) -> Vec<(PartitionRead, &'a PartitionOutcome)> {
+        let mut slots = instance.cache.slots(context);
         let reads = pass.outcomes.iter().filter_map(|outcome| {
             let key = &outcome.visited.key;
             let read = outcome.read_result.to_read(slots.find(key.id, &key.name, key.partition)?);
             let revisit = outcome.revisit;
-            let is_revisited = (revisit.is_withheld && disabled != Some(Rule::DataWithheld))
+            let is_revisited = (revisit.is_withheld
+                && disabled_rule != Some(VisitRule::DataWithheld))
                 || (revisit.is_throttled
-                    && !matches!(disabled, Some(Rule::DataWithheld | Rule::ThrottleLifted)))
-                || (revisit.is_out_of_sync && disabled != Some(Rule::OutOfSync));
+                    && !matches!(
+                        disabled_rule,
+                        Some(VisitRule::DataWithheld | VisitRule::ThrottleLifted)
+                    ))
+                || (revisit.is_out_of_sync && disabled_rule != Some(VisitRule::OutOfSync));
             Some((if is_revisited { read.with_revisit() } else { read }, outcome))
         });
         reads.collect()
@@ -457,9 +477,9 @@ impl CachePair {
         let mut notified = BTreeSet::new();
         let mut expected = BTreeSet::new();
         for mark in self.broker_state.marks(event) {
-            let is_enabled = self.disabled != Some(mark.rule);
+            let is_enabled = self.disabled_rule != Some(mark.rule);
             let Some((id, name, partition)) = mark.partition else {
-                let all = 0..self.waiting.len();
+                let all = 0..self.delayed.len();
                 expected.extend(all.clone());
                 if is_enabled {
                     self.tracked.cache.mark_all();
@@ -467,7 +487,7 @@ impl CachePair {
                 }
                 continue;
             };
-            let key = Key { id, name, partition };
+            let key = PartitionKey { id, name, partition };
             expected.extend(self.affected_fetches(&key, mark.change));
             if is_enabled {
                 notified.extend(self.mark(&key, mark.change)?);
@@ -475,32 +495,32 @@ impl CachePair {
         }
         let before = self.broker_state.logs.clone();
         self.broker_state.apply(event);
-        self.restart_progress(&before);
+        self.reset_progress(&before);
         if matches!(event, Event::RemoteReady(..)) {
             // The remote tier itself wakes the fetches that wait for it.
-            expected.extend(0..self.waiting.len());
-            notified.extend(0..self.waiting.len());
+            expected.extend(0..self.delayed.len());
+            notified.extend(0..self.delayed.len());
         }
-        if self.disabled.is_none() {
-            equal("notified fetches", &expected, &notified)?;
+        if self.disabled_rule.is_none() {
+            check_equal("notified fetches", &expected, &notified)?;
         }
-        for at in expected.into_iter().rev() {
-            let waiting = self.waiting.remove(at);
-            let passes = self.read(&waiting);
-            if Self::can_complete(&waiting, &passes, true)? {
-                self.complete(waiting, &passes, End::Respond)?;
+        for index in expected.into_iter().rev() {
+            let delayed = self.delayed.remove(index);
+            let passes = self.read(&delayed);
+            if Self::can_complete(&delayed, &passes, true)? {
+                self.complete(delayed, &passes, Completion::Respond)?;
             } else {
-                self.waiting.insert(at, waiting);
+                self.delayed.insert(index, delayed);
             }
         }
         Ok(())
     }
 
     /// Returns the indexes of the delayed fetches whose response a change may affect.
-    fn affected_fetches(&self, key: &Key, change: Change) -> Vec<usize> {
-        let state = self.full.cache.export();
-        let is_affected = |waiting: &DelayedFetch| {
-            let is_of_interest = match (change, waiting.origin) {
+    fn affected_fetches(&self, key: &PartitionKey, change: Change) -> Vec<usize> {
+        let state = self.untracked.cache.export();
+        let is_affected = |delayed: &DelayedFetch| {
+            let is_of_interest = match (change, delayed.origin) {
                 (Change::Appended | Change::FollowerState, origin) => {
                     origin.kind() == FetcherKind::Follower
                 }
@@ -512,60 +532,69 @@ impl CachePair {
                 }
                 _ => true,
             };
-            let session = state.sessions.iter().find(|it| it.id == waiting.session_id);
+            let session = state.sessions.iter().find(|it| it.id == delayed.session_id);
             is_of_interest
                 && session.is_some_and(|session| {
-                    session.epoch == waiting.epoch && find(session, key).is_some()
+                    session.epoch == delayed.epoch && find_partition(session, key).is_some()
                 })
         };
-        let waiting = self.waiting.iter().enumerate();
-        waiting.filter(|(_, it)| is_affected(it)).map(|(at, _)| at).collect()
+        let delayed = self.delayed.iter().enumerate();
+        delayed.filter(|(_, it)| is_affected(it)).map(|(index, _)| index).collect()
     }
 
     /// Marks a partition in the tracked cache. Returns the indexes of the delayed fetches that the
     /// broker has to try to complete.
-    fn mark(&mut self, key: &Key, change: Change) -> Result<Vec<usize>, String> {
+    fn mark(&mut self, key: &PartitionKey, change: Change) -> Result<Vec<usize>, String> {
         let mut marked = Vec::new();
-        let Side { cache, progress, .. } = &mut self.tracked;
+        let CacheInstance { cache, progress, .. } = &mut self.tracked;
         cache.mark(key.id, &key.name, key.partition, change, |it| marked.push(it));
         let ids: BTreeSet<i32> = marked.iter().map(|it| it.session_id).collect();
         if ids.len() != marked.len() {
             return Err(format!("one mark reports a session twice: {marked:?}"));
         }
-        let end = self.broker_state.logs.get(&(key.name.clone(), key.partition)).map(|log| log.end);
+        let log_end = self
+            .broker_state
+            .logs
+            .get(&(key.name.clone(), key.partition))
+            .map(|log| log.end_offset);
         for it in &marked {
             let owner = self.owners.get(&it.session_id).copied();
-            let (Some(at), Some(broker), Some(end)) = (it.quiet_at, owner, end) else { continue };
+            let (Some(skip_time), Some(broker), Some(log_end)) = (it.quiet_at, owner, log_end)
+            else {
+                continue;
+            };
             let progress = progress.entry((broker, key.name.clone(), key.partition)).or_default();
-            progress.was_quiet(end, at.as_millis());
+            progress.record_skipped_fetch(log_end, skip_time.as_millis());
         }
         let sessions = self.tracked.cache.export().sessions;
         let epoch_of = |id| sessions.iter().find(|it| it.id == id).map(|it| it.epoch);
-        let is_notified = |waiting: &DelayedFetch| {
+        let is_notified = |delayed: &DelayedFetch| {
             let mut marked = marked.iter().filter(|it| it.is_waiting);
-            marked.any(|it| it.session_id == waiting.session_id)
-                && epoch_of(waiting.session_id) == Some(waiting.epoch)
+            marked.any(|it| it.session_id == delayed.session_id)
+                && epoch_of(delayed.session_id) == Some(delayed.epoch)
         };
-        let waiting = self.waiting.iter().enumerate();
-        Ok(waiting.filter(|(_, it)| is_notified(it)).map(|(at, _)| at).collect())
+        let delayed = self.delayed.iter().enumerate();
+        Ok(delayed.filter(|(_, it)| is_notified(it)).map(|(index, _)| index).collect())
     }
 
     /// Resets the follower progress of each partition that has a new log or a new leader epoch.
-    fn restart_progress(&mut self, before: &BTreeMap<(String, i32), Log>) {
+    fn reset_progress(&mut self, before: &BTreeMap<(String, i32), Log>) {
         let id = |log: Option<&Log>| log.map(|log| (log.topic_id, log.leader_epoch));
         let keys: BTreeSet<_> = before.keys().chain(self.broker_state.logs.keys()).collect();
-        for index in keys {
-            let log = self.broker_state.logs.get(index);
-            if id(log) == id(before.get(index)) {
+        for log_key in keys {
+            let log = self.broker_state.logs.get(log_key);
+            if id(log) == id(before.get(log_key)) {
                 continue;
             }
             for broker in FOLLOWERS {
-                let key = (broker, index.0.clone(), index.1);
-                for side in [&mut self.full, &mut self.tracked] {
-                    side.progress.remove(&key);
+                let key = (broker, log_key.0.clone(), log_key.1);
+                for instance in [&mut self.untracked, &mut self.tracked] {
+                    instance.progress.remove(&key);
                     if let Some(log) = log {
-                        let is_in_sync = log.in_sync.contains(&broker);
-                        side.progress.insert(key.clone(), Progress::reset(is_in_sync, self.now));
+                        let is_in_sync = log.isr.contains(&broker);
+                        instance
+                            .progress
+                            .insert(key.clone(), ReplicaProgress::reset(is_in_sync, self.now));
                     }
                 }
             }
@@ -573,21 +602,21 @@ impl CachePair {
     }
 
     fn compare(&self) -> Comparison {
-        let (full, tracked) = (self.full.cache.export(), self.tracked.cache.export());
-        let profiles_differ = self.disabled == Some(Rule::ProfileChange);
-        equal(
+        let (untracked, tracked) = (self.untracked.cache.export(), self.tracked.cache.export());
+        let profiles_differ = self.disabled_rule == Some(VisitRule::ProfileChange);
+        check_equal(
             "state",
-            &without_tracking_fields(&full, profiles_differ),
+            &without_tracking_fields(&untracked, profiles_differ),
             &without_tracking_fields(&tracked, profiles_differ),
         )?;
-        if self.has_foreign_request || self.is_reimported() {
+        if self.has_non_owner_request || self.is_reimported() {
             return Ok(());
         }
-        equal("progress", &self.full.progress, &self.progress(&tracked))
+        check_equal("progress", &self.untracked.progress, &self.progress(&tracked))
     }
 
-    /// The followers' progress on the tracked side, including the caught-up times of quiet
-    /// partitions in its sessions.
+    /// Returns the followers' progress with the tracked cache, including the caught-up times of the
+    /// partitions that its sessions skipped as unchanged.
     fn progress(&self, state: &CacheState) -> FollowerProgress {
         let mut progress = self.tracked.progress.clone();
         for session in &state.sessions {
@@ -596,11 +625,16 @@ impl CachePair {
             for it in &session.partitions {
                 let name = it.topic.as_ref().map_or("", TopicName::as_str);
                 let cache = &self.tracked.cache;
-                let at = cache.quiet_at(session.id, it.topic_id, name, it.partition);
-                let index = (name.to_owned(), it.partition);
-                if let (Some(at), Some(log)) = (at, self.broker_state.logs.get(&index)) {
-                    let key = (broker, index.0, index.1);
-                    progress.entry(key).or_default().was_quiet(log.end, at.as_millis());
+                let skip_time = cache.quiet_at(session.id, it.topic_id, name, it.partition);
+                let log_key = (name.to_owned(), it.partition);
+                if let (Some(skip_time), Some(log)) =
+                    (skip_time, self.broker_state.logs.get(&log_key))
+                {
+                    let key = (broker, log_key.0, log_key.1);
+                    progress
+                        .entry(key)
+                        .or_default()
+                        .record_skipped_fetch(log.end_offset, skip_time.as_millis());
                 }
             }
         }
@@ -608,18 +642,22 @@ impl CachePair {
     }
 
     /// Clears the marks in the tracked session that only the disabled rule retains.
-    fn clear_marks_of_disabled_rule(&mut self, session_id: i32, reads: &[(Key, PartitionRead)]) {
-        let rule = self.disabled;
+    fn clear_marks_of_disabled_rule(
+        &mut self,
+        session_id: i32,
+        reads: &[(PartitionKey, PartitionRead)],
+    ) {
+        let rule = self.disabled_rule;
         let is_retained_by_rule = |session: &SessionState, it: &CachedPartition| {
             let read = reads.iter().find(|(key, _)| matches_key(session, it, key));
             let Some((_, read)) = read else { return false };
             match retention(it.reported, read) {
                 Some(Retention::Data) => {
-                    rule == Some(Rule::RecordsReturned) && !read.is_revisited()
+                    rule == Some(VisitRule::RecordsReturned) && !read.is_revisited()
                 }
-                Some(Retention::Error) => rule == Some(Rule::ErrorResponse),
-                Some(Retention::Redirect) => rule == Some(Rule::Redirect),
-                None => rule == Some(Rule::MarkedAfterVisit),
+                Some(Retention::Error) => rule == Some(VisitRule::ErrorResponse),
+                Some(Retention::Redirect) => rule == Some(VisitRule::Redirect),
+                None => rule == Some(VisitRule::MarkedAfterVisit),
                 _ => false,
             }
         };
@@ -644,13 +682,13 @@ impl CachePair {
     fn clear_marks(
         &mut self,
         session_id: i32,
-        which: impl Fn(&SessionState, &CachedPartition) -> bool,
+        should_clear: impl Fn(&SessionState, &CachedPartition) -> bool,
     ) {
         let mut state = self.tracked.cache.export();
         for session in state.sessions.iter_mut().filter(|it| it.id == session_id) {
-            let forgotten: Vec<bool> =
-                session.partitions.iter().map(|it| which(session, it)).collect();
-            for (partition, is_cleared) in session.partitions.iter_mut().zip(forgotten) {
+            let cleared: Vec<bool> =
+                session.partitions.iter().map(|it| should_clear(session, it)).collect();
+            for (partition, is_cleared) in session.partitions.iter_mut().zip(cleared) {
                 partition.is_changed &= !is_cleared;
             }
         }
@@ -659,18 +697,18 @@ impl CachePair {
 }
 
 /// The partitions of a response: key, read result, and the next fetch offset.
-type ResponsePartitions = Vec<(Key, ReadResult, Option<i64>)>;
+type ResponsePartitions = Vec<(PartitionKey, ReadResult, Option<i64>)>;
 
-impl Side {
+impl CacheInstance {
     fn respond(
         &mut self,
         context: FetchContext,
-        reads: Vec<(PartitionRead, &Outcome)>,
-        end: End,
+        reads: Vec<(PartitionRead, &PartitionOutcome)>,
+        completion: Completion,
         now: Monotonic,
-    ) -> (FetchAnswer, ResponsePartitions, Vec<(Key, PartitionRead)>) {
+    ) -> (FetchAnswer, ResponsePartitions, Vec<(PartitionKey, PartitionRead)>) {
         let (mut reads, outcomes): (Vec<_>, Vec<_>) = reads.into_iter().unzip();
-        if end == End::Throttle {
+        if completion == Completion::Throttle {
             return (self.cache.throttle(context, 100), Vec::new(), Vec::new());
         }
         let response = self.cache.finish(context, &mut reads, &mut self.random, now);
@@ -687,16 +725,19 @@ impl Side {
     }
 }
 
-fn matches_key(session: &SessionState, partition: &CachedPartition, key: &Key) -> bool {
-    let own = Key {
+fn matches_key(session: &SessionState, partition: &CachedPartition, key: &PartitionKey) -> bool {
+    let cached_key = PartitionKey {
         id: partition.topic_id,
         name: partition.topic.as_ref().map_or("", TopicName::as_str).to_owned(),
         partition: partition.partition,
     };
-    own.is_same(key, session.uses_topic_ids)
+    cached_key.is_same(key, session.uses_topic_ids)
 }
 
-fn find<'a>(session: &'a SessionState, key: &Key) -> Option<&'a CachedPartition> {
+fn find_partition<'a>(
+    session: &'a SessionState,
+    key: &PartitionKey,
+) -> Option<&'a CachedPartition> {
     session.partitions.iter().find(|it| matches_key(session, it, key))
 }
 

@@ -1,7 +1,8 @@
-//! Disables each rule by which a partition is visited, one at a time. The comparison of the two
-//! caches must detect that, or it would prove nothing about the rule.
+//! Disables each rule by which a fetch with change tracking visits (reads) a partition, one at a
+//! time. The comparison with a cache without change tracking must detect the disabled rule, or it
+//! would prove nothing about that rule.
 
-use super::rule::Rule;
+use super::rule::VisitRule;
 use super::{CachePair, FEW_TOPICS, operations};
 use kafka_coordination::ErrorCode;
 use kafka_coordination::fetch::{
@@ -15,9 +16,9 @@ use proptest::test_runner::TestRunner;
 const RUNS: usize = 400;
 
 /// Returns the first difference between the two caches with the rule disabled, if there is one.
-fn difference_without(rule: Rule, lists: usize) -> Option<String> {
+fn difference_without(rule: VisitRule, runs: usize) -> Option<String> {
     let mut runner = TestRunner::deterministic();
-    (0..lists).find_map(|_| {
+    (0..runs).find_map(|_| {
         let operations = operations(FEW_TOPICS, 150).new_tree(&mut runner).unwrap().current();
         CachePair::new(Some(rule)).run(&operations).err()
     })
@@ -28,8 +29,8 @@ macro_rules! detects_disabled_rules {
         #[test]
         fn $test() {
             assert!(
-                difference_without(Rule::$rule, RUNS).is_some(),
-                "no difference in {RUNS} lists of operations"
+                difference_without(VisitRule::$rule, RUNS).is_some(),
+                "no difference in {RUNS} random runs"
             );
         }
     )*};
@@ -60,13 +61,14 @@ detects_disabled_rules! {
 /// The tests above detect the disabled rule, and not a side effect of the export and re-import.
 #[test]
 fn disabling_no_rule_causes_no_difference() {
-    assert_eq!(difference_without(Rule::Nothing, 100), None);
+    assert_eq!(difference_without(VisitRule::NoRule, 100), None);
 }
 
-/// `Retention::Untold` retains a partition whose reported offsets differ from those that were read.
-/// A response reports every difference, so afterwards the offsets differ only for an error, which
-/// `Rule::ErrorResponse` retains already. No run can detect that this rule is disabled, so this
-/// test checks it directly, for brokers that apply it to their own responses.
+/// `Retention::Untold` keeps a partition marked as changed if its reported offsets differ from the
+/// offsets that were read. A response reports every difference, so afterwards the offsets differ
+/// only for an error, which `VisitRule::ErrorResponse` covers already. No run can detect that this
+/// rule is disabled, so this test checks it directly, for brokers that apply it to their own
+/// responses.
 #[test]
 fn a_partition_with_unreported_offsets_is_retained() {
     let slot = any_slot();
@@ -78,22 +80,22 @@ fn a_partition_with_unreported_offsets_is_retained() {
 
     for high_watermark in -1..2 {
         for log_start in -1..2 {
-            let plain = PartitionRead::new(slot, high_watermark, log_start);
-            let failed = plain.with_error(ErrorCode::OffsetMovedToTieredStorage);
+            let successful = PartitionRead::new(slot, high_watermark, log_start);
+            let failed = successful.with_error(ErrorCode::OffsetMovedToTieredStorage);
             for before in [reported(-1, -1), reported(0, 1), reported(1, 0)] {
-                assert_eq!(retention(inclusion(before, &plain).1, &plain), None);
-                let kept = retention(inclusion(before, &failed).1, &failed);
-                assert_eq!(kept, Some(Retention::Error));
+                assert_eq!(retention(inclusion(before, &successful).1, &successful), None);
+                let reason = retention(inclusion(before, &failed).1, &failed);
+                assert_eq!(reason, Some(Retention::Error));
             }
         }
     }
 }
 
 fn any_slot() -> Slot {
-    use crate::model::request::{Key, Request};
+    use crate::model::request::{PartitionKey, Request};
     use kafka_coordination::fetch::{FetchMetadata, Profile};
     use kafka_coordination::{Monotonic, TopicId};
-    let key = Key { id: TopicId::ZERO, name: "a".to_owned(), partition: 0 };
+    let key = PartitionKey { id: TopicId::ZERO, name: "a".to_owned(), partition: 0 };
     let params = FetchParams {
         fetch_offset: 0,
         log_start_offset: -1,

@@ -10,10 +10,10 @@ mod equality;
 pub(crate) mod fetcher;
 mod log;
 mod progress;
-#[cfg(test)]
-mod quiet;
 mod read;
 mod rule;
+#[cfg(test)]
+mod skipped_partitions;
 
 pub(crate) use broker_state::{FEW_TOPICS, TOPICS};
 pub(crate) use cache_pair::CachePair;

@@ -2,36 +2,40 @@
 
 /// The progress of one follower on one partition: a part of Kafka's `ReplicaState`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Progress {
+pub(crate) struct ReplicaProgress {
     /// The last fetch time.
-    pub(crate) fetched_at: i64,
+    pub(crate) last_fetch_time_ms: i64,
     /// The last caught-up time.
-    pub(crate) caught_up_at: i64,
+    pub(crate) last_caught_up_time_ms: i64,
     /// The leader's log end offset at the last fetch.
-    pub(crate) end: i64,
+    pub(crate) leader_end_offset: i64,
 }
 
-impl Progress {
+impl ReplicaProgress {
     /// Records a fetch.
-    pub(crate) fn fetched(&mut self, offset: i64, end: i64, now: i64) {
-        if offset >= end {
-            self.caught_up_at = self.caught_up_at.max(now);
-        } else if offset >= self.end {
-            self.caught_up_at = self.caught_up_at.max(self.fetched_at);
+    pub(crate) fn record_fetch(&mut self, fetch_offset: i64, leader_end_offset: i64, now: i64) {
+        if fetch_offset >= leader_end_offset {
+            self.last_caught_up_time_ms = self.last_caught_up_time_ms.max(now);
+        } else if fetch_offset >= self.leader_end_offset {
+            self.last_caught_up_time_ms = self.last_caught_up_time_ms.max(self.last_fetch_time_ms);
         }
-        self.fetched_at = now;
-        self.end = self.end.max(end);
+        self.last_fetch_time_ms = now;
+        self.leader_end_offset = self.leader_end_offset.max(leader_end_offset);
     }
 
-    /// Records a fetch that did not visit the partition, because there was nothing new.
-    pub(crate) fn was_quiet(&mut self, end: i64, at: i64) {
-        self.fetched_at = self.fetched_at.max(at);
-        self.caught_up_at = self.caught_up_at.max(at);
-        self.end = self.end.max(end);
+    /// Records a fetch that skipped the partition because it was unchanged.
+    pub(crate) fn record_skipped_fetch(&mut self, leader_end_offset: i64, time_ms: i64) {
+        self.last_fetch_time_ms = self.last_fetch_time_ms.max(time_ms);
+        self.last_caught_up_time_ms = self.last_caught_up_time_ms.max(time_ms);
+        self.leader_end_offset = self.leader_end_offset.max(leader_end_offset);
     }
 
     /// The initial progress under a new leader. A follower in the ISR counts as caught up.
     pub(crate) const fn reset(is_in_sync: bool, now: i64) -> Self {
-        Self { fetched_at: 0, caught_up_at: if is_in_sync { now } else { 0 }, end: -1 }
+        Self {
+            last_fetch_time_ms: 0,
+            last_caught_up_time_ms: if is_in_sync { now } else { 0 },
+            leader_end_offset: -1,
+        }
     }
 }

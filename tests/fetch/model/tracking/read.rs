@@ -1,9 +1,9 @@
 //! How a broker reads the partitions that a context visits: the checks before the read, the read,
 //! and the byte limit of the whole response.
 
-use super::broker_state::{BrokerState, PARTITIONS};
-use super::log::{Log, Throttled};
-use crate::model::driver::Visited;
+use super::broker_state::{BrokerState, PARTITIONS_PER_TOPIC};
+use super::log::{Log, ReplicationThrottle};
+use crate::model::driver::VisitedPartition;
 use crate::model::read_result::ReadResult;
 use kafka_coordination::ErrorCode;
 
@@ -16,7 +16,7 @@ pub(crate) enum FetchOrigin {
 
 /// The host's reasons to visit an unchanged partition again.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Revisit {
+pub(crate) struct RevisitReasons {
     /// Data was withheld because of a limit or the remote tier.
     pub(crate) is_withheld: bool,
     /// Data was withheld because the follower is throttled.
@@ -27,10 +27,10 @@ pub(crate) struct Revisit {
 
 /// The result for one partition, which was read or rejected before the read.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Outcome {
-    pub(crate) visited: Visited,
+pub(crate) struct PartitionOutcome {
+    pub(crate) visited: VisitedPartition,
     pub(crate) read_result: ReadResult,
-    pub(crate) revisit: Revisit,
+    pub(crate) revisit: RevisitReasons,
     /// The number of records that the read returns.
     pub(crate) records: i64,
     /// The log end offset if a follower read the partition, for recording its progress.
@@ -41,7 +41,7 @@ pub(crate) struct Outcome {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ReadPass {
     /// In the order of the response.
-    pub(crate) outcomes: Vec<Outcome>,
+    pub(crate) outcomes: Vec<PartitionOutcome>,
     /// The number of partitions that were rejected before the read.
     pub(crate) rejected: usize,
     bytes: i64,
@@ -54,18 +54,18 @@ impl ReadPass {
     pub(crate) fn new(
         broker_state: &BrokerState,
         origin: FetchOrigin,
-        visited: Vec<Visited>,
+        visited: Vec<VisitedPartition>,
         max_bytes: i64,
     ) -> Self {
         let mut pass = Self::default();
         let mut rejected = Vec::new();
-        let mut budget = Budget { limit: max_bytes, min_one: true };
+        let mut budget = ResponseBudget { limit: max_bytes, min_one_message: true };
         for visited in visited {
             if let Some(error) = precheck_error(broker_state, origin, &visited) {
-                rejected.push(Outcome {
+                rejected.push(PartitionOutcome {
                     visited,
                     read_result: ReadResult::failed(error),
-                    revisit: Revisit::default(),
+                    revisit: RevisitReasons::default(),
                     records: 0,
                     leader_log_end: None,
                 });
@@ -86,17 +86,17 @@ impl ReadPass {
         &mut self,
         broker_state: &BrokerState,
         origin: FetchOrigin,
-        visited: Visited,
-        budget: &mut Budget,
-    ) -> Outcome {
-        let mut outcome = Outcome {
+        visited: VisitedPartition,
+        budget: &mut ResponseBudget,
+    ) -> PartitionOutcome {
+        let mut outcome = PartitionOutcome {
             read_result: ReadResult::failed(ErrorCode::None),
-            revisit: Revisit::default(),
+            revisit: RevisitReasons::default(),
             records: 0,
             leader_log_end: None,
             visited,
         };
-        let log = match leader(broker_state, origin, &outcome.visited) {
+        let log = match leader_log(broker_state, origin, &outcome.visited) {
             Ok(log) => log,
             Err(error) => {
                 self.completes_at_once = true;
@@ -104,10 +104,10 @@ impl ReadPass {
                 return outcome;
             }
         };
-        outcome.read_result = ReadResult::ok(log.high_watermark, log.start);
+        outcome.read_result = ReadResult::ok(log.high_watermark, log.start_offset);
         let params = outcome.visited.params;
         if let FetchOrigin::Follower { broker, .. } = origin {
-            outcome.revisit.is_out_of_sync = !log.in_sync.contains(&broker);
+            outcome.revisit.is_out_of_sync = !log.isr.contains(&broker);
         }
         let rack = match origin {
             FetchOrigin::Consumer { rack, .. } => rack,
@@ -119,26 +119,26 @@ impl ReadPass {
             return outcome;
         }
         let epoch_end_offset = match params.last_fetched_epoch {
-            Some(epoch) if epoch < log.leader_epoch => log.epoch_start,
-            _ => log.end,
+            Some(epoch) if epoch < log.leader_epoch => log.epoch_start_offset,
+            _ => log.end_offset,
         };
         if params.last_fetched_epoch.is_some() && params.fetch_offset > epoch_end_offset {
             self.completes_at_once = true;
             outcome.read_result.has_diverging_epoch = true;
             return outcome;
         }
-        if params.fetch_offset < log.start || params.fetch_offset > log.end {
+        if params.fetch_offset < log.start_offset || params.fetch_offset > log.end_offset {
             self.completes_at_once = true;
             outcome.read_result = ReadResult::failed(ErrorCode::OffsetOutOfRange);
             return outcome;
         }
         if let FetchOrigin::Follower { .. } = origin {
-            if params.fetch_offset < log.remote_end {
+            if params.fetch_offset < log.remote_end_offset {
                 self.completes_at_once = true;
                 outcome.read_result.error = ErrorCode::OffsetMovedToTieredStorage;
                 return outcome;
             }
-            outcome.leader_log_end = Some(log.end);
+            outcome.leader_log_end = Some(log.end_offset);
         }
         self.fetch(log, origin, &mut outcome, budget);
         outcome
@@ -148,20 +148,20 @@ impl ReadPass {
         &mut self,
         log: &Log,
         origin: FetchOrigin,
-        outcome: &mut Outcome,
-        budget: &mut Budget,
+        outcome: &mut PartitionOutcome,
+        budget: &mut ResponseBudget,
     ) {
         let params = outcome.visited.params;
-        let readable = match origin {
-            FetchOrigin::Follower { .. } => log.end,
-            FetchOrigin::Consumer { read_committed: true, .. } => log.last_stable,
+        let fetch_upper_bound = match origin {
+            FetchOrigin::Follower { .. } => log.end_offset,
+            FetchOrigin::Consumer { read_committed: true, .. } => log.last_stable_offset,
             FetchOrigin::Consumer { .. } => log.high_watermark,
         };
-        if params.fetch_offset >= readable {
+        if params.fetch_offset >= fetch_upper_bound {
             return;
         }
         let limit = budget.limit.min(i64::from(params.max_bytes));
-        if params.fetch_offset < log.remote_end && !log.is_remote_ready {
+        if params.fetch_offset < log.remote_end_offset && !log.is_remote_ready {
             self.is_remote_pending = true;
             outcome.revisit.is_withheld = true;
             // A pending remote read counts with its maximum size.
@@ -169,15 +169,16 @@ impl ReadPass {
             return;
         }
         let is_throttled = match log.throttled {
-            Throttled::NoFollower => false,
-            Throttled::OutOfSync => outcome.revisit.is_out_of_sync,
-            Throttled::Followers => matches!(origin, FetchOrigin::Follower { .. }),
+            ReplicationThrottle::NoFollower => false,
+            ReplicationThrottle::OutOfSync => outcome.revisit.is_out_of_sync,
+            ReplicationThrottle::AllFollowers => matches!(origin, FetchOrigin::Follower { .. }),
         };
         if is_throttled {
             outcome.revisit.is_throttled = true;
             return;
         }
-        let (bytes, records) = Log::batches(params.fetch_offset, readable, limit, budget.min_one);
+        let (bytes, records) =
+            Log::batches(params.fetch_offset, fetch_upper_bound, limit, budget.min_one_message);
         budget.spend(bytes);
         self.bytes += bytes;
         outcome.read_result.records = bytes as u32;
@@ -190,23 +191,26 @@ impl ReadPass {
         &self,
         partitions: usize,
         min_bytes: i64,
-        waits: bool,
+        may_be_delayed: bool,
     ) -> bool {
         let nothing_to_read = partitions == self.rejected;
         !self.is_remote_pending
-            && (!waits || nothing_to_read || self.bytes >= min_bytes || self.completes_at_once)
+            && (!may_be_delayed
+                || nothing_to_read
+                || self.bytes >= min_bytes
+                || self.completes_at_once)
     }
 }
 
-struct Budget {
+struct ResponseBudget {
     limit: i64,
-    min_one: bool,
+    min_one_message: bool,
 }
 
-impl Budget {
+impl ResponseBudget {
     fn spend(&mut self, bytes: i64) {
         if bytes > 0 {
-            self.min_one = false;
+            self.min_one_message = false;
             self.limit = (self.limit - bytes).max(0);
         }
     }
@@ -216,7 +220,7 @@ impl Budget {
 fn precheck_error(
     broker_state: &BrokerState,
     origin: FetchOrigin,
-    visited: &Visited,
+    visited: &VisitedPartition,
 ) -> Option<ErrorCode> {
     let name = &visited.key.name;
     match origin {
@@ -225,22 +229,22 @@ fn precheck_error(
         }
         _ if !visited.is_resolved => return Some(ErrorCode::UnknownTopicId),
         FetchOrigin::Consumer { principal, .. }
-            if broker_state.denied.contains(&(principal, name.clone())) =>
+            if broker_state.denied_topics.contains(&(principal, name.clone())) =>
         {
             return Some(ErrorCode::TopicAuthorizationFailed);
         }
         _ => {}
     }
-    let is_known =
-        broker_state.topics.contains_key(name) && (0..PARTITIONS).contains(&visited.key.partition);
+    let is_known = broker_state.topics.contains_key(name)
+        && (0..PARTITIONS_PER_TOPIC).contains(&visited.key.partition);
     (!is_known).then_some(ErrorCode::UnknownTopicOrPartition)
 }
 
 /// Returns the leader's log for the read, or the error.
-fn leader<'a>(
+fn leader_log<'a>(
     broker_state: &'a BrokerState,
     origin: FetchOrigin,
-    visited: &Visited,
+    visited: &VisitedPartition,
 ) -> Result<&'a Log, ErrorCode> {
     let key = &visited.key;
     let log = broker_state.logs.get(&(key.name.clone(), key.partition));

@@ -3,7 +3,7 @@
 /// An event that marks a partition as changed or, from `RecordsReturned` on, a reason to retain the
 /// mark after a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Rule {
+pub(crate) enum VisitRule {
     /// Records are appended.
     Append,
     /// The high watermark moves.
@@ -22,7 +22,7 @@ pub(crate) enum Rule {
     AclChange,
     /// A request lists the partition.
     ListedInRequest,
-    /// The profile of the session's requests changes.
+    /// The request-level settings of the session (`Profile`), such as the isolation level, change.
     ProfileChange,
     /// The follower enters or leaves the ISR.
     FollowerState,
@@ -32,7 +32,7 @@ pub(crate) enum Rule {
     ThrottleLifted,
     /// Records were returned, and the fetcher has not advanced its fetch offset.
     RecordsReturned,
-    /// Data was withheld.
+    /// Data was withheld because of a byte limit, a throttle or a pending remote read.
     DataWithheld,
     /// The response was an error.
     ErrorResponse,
@@ -44,10 +44,10 @@ pub(crate) enum Rule {
     OutOfSync,
     /// No rule is disabled, but the cache is still exported and re-imported, as it is to disable a
     /// rule that the cache implements.
-    Nothing,
+    NoRule,
 }
 
-impl Rule {
+impl VisitRule {
     /// Whether the cache implements the rule, and not its host. To disable such a rule, its marks
     /// are removed from the exported state, which is then re-imported.
     pub(crate) const fn is_implemented_by_cache(self) -> bool {
@@ -58,7 +58,7 @@ impl Rule {
                 | Self::ErrorResponse
                 | Self::Redirect
                 | Self::MarkedAfterVisit
-                | Self::Nothing
+                | Self::NoRule
         )
     }
 }

@@ -3,7 +3,7 @@
 use super::broker_state::BrokerState;
 use crate::model::driver::visit;
 use crate::model::read_result::ReadResult;
-use crate::model::request::{Key, Request};
+use crate::model::request::{PartitionKey, Request};
 use kafka_coordination::Monotonic;
 use kafka_coordination::fetch::{
     CacheConfig, ContextKind, FetchCache, FetchMetadata, FetcherKind, Profile, ResponseHead,
@@ -14,8 +14,8 @@ use rand_pcg::Pcg64Mcg;
 /// A response as the fetcher receives it.
 #[derive(Clone, Debug)]
 pub(crate) struct Response {
-    pub(crate) head: ResponseHead,
-    pub(crate) partitions: Vec<(Key, ReadResult)>,
+    pub(crate) header: ResponseHead,
+    pub(crate) partitions: Vec<(PartitionKey, ReadResult)>,
 }
 
 /// A session cache, a clock and a random number generator.
@@ -76,7 +76,7 @@ impl Broker {
         };
         let included = partitions.into_iter().zip(&reads);
         let response = Response {
-            head: ResponseHead {
+            header: ResponseHead {
                 version: request.version,
                 error: result.error,
                 session_id: result.session_id,

@@ -18,7 +18,7 @@ pub(crate) struct BrokerState {
 
 /// A change of the `BrokerState`.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Change {
+pub(crate) enum BrokerChange {
     /// High watermark and log start offset.
     Offsets(usize, i32, i64, i64),
     /// Deletes the topic, or creates it with a new id if it does not exist.
@@ -29,17 +29,17 @@ impl BrokerState {
     pub(crate) fn new() -> Self {
         let mut broker_state =
             Self { topics: BTreeMap::new(), offsets: BTreeMap::new(), next_id: 1 };
-        (0..TOPICS.len()).for_each(|topic| broker_state.apply(Change::Topic(topic)));
+        (0..TOPICS.len()).for_each(|topic| broker_state.apply(BrokerChange::Topic(topic)));
         broker_state
     }
 
-    pub(crate) fn apply(&mut self, change: Change) {
+    pub(crate) fn apply(&mut self, change: BrokerChange) {
         match change {
-            Change::Offsets(topic, partition, high_watermark, log_start) => {
+            BrokerChange::Offsets(topic, partition, high_watermark, log_start) => {
                 let index = (TOPICS[topic].to_owned(), partition);
                 self.offsets.insert(index, (high_watermark, log_start));
             }
-            Change::Topic(topic) => {
+            BrokerChange::Topic(topic) => {
                 if self.topics.remove(TOPICS[topic]).is_none() {
                     self.topics.insert(TOPICS[topic].to_owned(), TopicId::from_u128(self.next_id));
                     self.next_id += 1;
@@ -60,10 +60,10 @@ impl BrokerState {
     /// Reads a partition. `id` is zero if the request has topic names.
     pub(crate) fn read(&self, id: TopicId, name: Option<&str>, partition: i32) -> ReadResult {
         let Some(name) = name else { return ReadResult::failed(ErrorCode::UnknownTopicId) };
-        let Some(own_id) = self.id_of(name) else {
+        let Some(current_id) = self.id_of(name) else {
             return ReadResult::failed(ErrorCode::UnknownTopicOrPartition);
         };
-        if !id.is_zero() && id != own_id {
+        if !id.is_zero() && id != current_id {
             return ReadResult::failed(ErrorCode::InconsistentTopicId);
         }
         let offsets = self.offsets.get(&(name.to_owned(), partition));
@@ -72,13 +72,13 @@ impl BrokerState {
     }
 }
 
-pub(crate) fn change() -> impl Strategy<Value = Change> {
+pub(crate) fn change() -> impl Strategy<Value = BrokerChange> {
     prop_oneof![
         6 => (0..TOPICS.len(), 0..PARTITIONS, 0..4_i64, 0..2_i64).prop_map(
             |(topic, partition, high_watermark, log_start)| {
-                Change::Offsets(topic, partition, high_watermark, log_start)
+                BrokerChange::Offsets(topic, partition, high_watermark, log_start)
             },
         ),
-        1 => (0..TOPICS.len()).prop_map(Change::Topic),
+        1 => (0..TOPICS.len()).prop_map(BrokerChange::Topic),
     ]
 }

@@ -1,14 +1,15 @@
-//! Invariants 21 to 23: a fetcher and a broker over a channel that loses requests and responses and
-//! delivers late duplicates of requests, while sessions are evicted.
+//! Invariants FS-21 to FS-23: a fetcher and a broker keep their session consistent over a channel
+//! that loses requests and responses and delivers late duplicates of requests, while sessions are
+//! evicted.
 
 mod broker;
 mod broker_state;
 
 use crate::model::read_result::ReadResult;
-use crate::model::request::{Key, Request};
+use crate::model::request::{PartitionKey, Request};
 use crate::seed::cases;
 use broker::{Broker, Response};
-use broker_state::{BrokerState, Change, PARTITIONS, TOPICS, change};
+use broker_state::{BrokerChange, BrokerState, PARTITIONS, TOPICS, change};
 use kafka_coordination::TopicId;
 use kafka_coordination::fetch::{
     AnsweredTopic, ContextKind, FetchParams, FetcherKind, FetcherSession, PartitionRequest,
@@ -24,7 +25,7 @@ use std::collections::{BTreeMap, BTreeSet};
 enum Delivery {
     Delivered,
     /// The request arrives twice, and its second response is dropped.
-    Twice,
+    Duplicated,
     RequestLost,
     ResponseLost,
     Throttled,
@@ -37,38 +38,40 @@ enum Operation {
     Fetch(Delivery),
     /// The fetcher adds a partition, changes its offset, or removes it.
     SetPartition(usize, i32, i64),
-    Drop(usize, i32),
+    RemovePartition(usize, i32),
     /// The fetcher's metadata gains or loses the id of a topic.
     LearnTopicId(usize),
     ForgetTopicId(usize),
-    Change(Change),
+    BrokerChange(BrokerChange),
     /// A duplicate of an earlier request arrives.
     Redeliver(u8),
     /// Another session is created.
-    OtherSession,
+    OpenOtherSession,
     Close,
 }
 
 fn operations() -> impl Strategy<Value = Vec<Operation>> {
-    let at = || (0..TOPICS.len(), 0..PARTITIONS);
+    let topic_partition = || (0..TOPICS.len(), 0..PARTITIONS);
     let delivery = prop_oneof![
         12 => Just(Delivery::Delivered),
-        1 => Just(Delivery::Twice),
+        1 => Just(Delivery::Duplicated),
         1 => Just(Delivery::RequestLost),
         1 => Just(Delivery::ResponseLost),
         1 => Just(Delivery::Throttled),
     ];
     let operation = prop_oneof![
         10 => delivery.prop_map(Operation::Fetch),
-        5 => (at(), 0..3_i64).prop_map(|((topic, partition), offset)| {
+        5 => (topic_partition(), 0..3_i64).prop_map(|((topic, partition), offset)| {
             Operation::SetPartition(topic, partition, offset)
         }),
-        2 => at().prop_map(|(topic, partition)| Operation::Drop(topic, partition)),
+        2 => topic_partition().prop_map(|(topic, partition)| {
+            Operation::RemovePartition(topic, partition)
+        }),
         2 => (0..TOPICS.len()).prop_map(Operation::LearnTopicId),
         1 => (0..TOPICS.len()).prop_map(Operation::ForgetTopicId),
-        5 => change().prop_map(Operation::Change),
+        5 => change().prop_map(Operation::BrokerChange),
         1 => any::<u8>().prop_map(Operation::Redeliver),
-        1 => Just(Operation::OtherSession),
+        1 => Just(Operation::OpenOtherSession),
         1 => Just(Operation::Close),
     ];
     vec(operation, 1..80)
@@ -82,12 +85,12 @@ enum Invariant {
     Recovers,
 }
 
-struct Run {
+struct Simulation {
     broker_state: BrokerState,
     broker: Broker,
     session: FetcherSession,
     requested: BTreeMap<(String, i32), i64>,
-    ids: BTreeMap<String, TopicId>,
+    known_topic_ids: BTreeMap<String, TopicId>,
     /// What was last reported to the fetcher for each partition.
     reported: BTreeMap<(String, i32), ReadResult>,
     sent: Vec<Request>,
@@ -95,14 +98,14 @@ struct Run {
     processed: usize,
 }
 
-impl Run {
+impl Simulation {
     fn new(slots: u32, invariant: Invariant) -> Self {
         Self {
             broker_state: BrokerState::new(),
             broker: Broker::new(slots),
             session: FetcherSession::new(1),
             requested: BTreeMap::new(),
-            ids: BTreeMap::new(),
+            known_topic_ids: BTreeMap::new(),
             reported: BTreeMap::new(),
             sent: Vec::new(),
             invariant,
@@ -117,23 +120,23 @@ impl Run {
             Operation::SetPartition(topic, partition, offset) => {
                 self.requested.insert((TOPICS[topic].to_owned(), partition), offset);
             }
-            Operation::Drop(topic, partition) => {
+            Operation::RemovePartition(topic, partition) => {
                 self.requested.remove(&(TOPICS[topic].to_owned(), partition));
             }
             Operation::LearnTopicId(topic) => {
                 if let Some(id) = self.broker_state.id_of(TOPICS[topic]) {
-                    self.ids.insert(TOPICS[topic].to_owned(), id);
+                    self.known_topic_ids.insert(TOPICS[topic].to_owned(), id);
                 }
             }
-            Operation::ForgetTopicId(topic) => drop(self.ids.remove(TOPICS[topic])),
-            Operation::Change(change) => self.broker_state.apply(change),
-            Operation::Redeliver(at) => {
-                if let Some(at) = usize::from(at).checked_rem(self.sent.len()) {
-                    let request = self.sent[at].clone();
+            Operation::ForgetTopicId(topic) => drop(self.known_topic_ids.remove(TOPICS[topic])),
+            Operation::BrokerChange(change) => self.broker_state.apply(change),
+            Operation::Redeliver(index) => {
+                if let Some(index) = usize::from(index).checked_rem(self.sent.len()) {
+                    let request = self.sent[index].clone();
                     self.broker.respond(&self.broker_state, &request, 0);
                 }
             }
-            Operation::OtherSession => self.broker.open_other_session(&self.broker_state),
+            Operation::OpenOtherSession => self.broker.open_other_session(&self.broker_state),
             Operation::Close => self.session.notify_close(),
         }
         Ok(())
@@ -141,10 +144,10 @@ impl Run {
 
     /// Returns the next request, and all partitions of the session, including the unchanged ones
     /// that the request omits.
-    fn plan(&mut self) -> (Request, BTreeSet<Key>) {
+    fn build_request(&mut self) -> (Request, BTreeSet<PartitionKey>) {
         let mut builder = self.session.wish();
         for ((name, partition), offset) in &self.requested {
-            let id = self.ids.get(name).copied().unwrap_or(TopicId::ZERO);
+            let id = self.known_topic_ids.get(name).copied().unwrap_or(TopicId::ZERO);
             let params = FetchParams {
                 fetch_offset: *offset,
                 log_start_offset: -1,
@@ -156,7 +159,7 @@ impl Run {
         }
         let plan = builder.build();
         let version = plan.version(17);
-        let key = |id, name: &str, partition| Key {
+        let key = |id, name: &str, partition| PartitionKey {
             id: if version >= 13 { id } else { TopicId::ZERO },
             name: if version >= 13 { String::new() } else { name.to_owned() },
             partition,
@@ -188,17 +191,17 @@ impl Run {
     }
 
     fn fetch(&mut self, delivery: Delivery) -> Result<Option<ResponseVerdict>, TestCaseError> {
-        let (request, session_keys) = self.plan();
+        let (request, session_keys) = self.build_request();
         if delivery == Delivery::RequestLost {
             self.session.handle_error();
             return Ok(None);
         }
         self.sent.push(request.clone());
-        let throttle = if delivery == Delivery::Throttled { 50 } else { 0 };
-        let (kind, response) = self.broker.respond(&self.broker_state, &request, throttle);
+        let throttle_ms = if delivery == Delivery::Throttled { 50 } else { 0 };
+        let (kind, response) = self.broker.respond(&self.broker_state, &request, throttle_ms);
         if kind == ContextKind::Incremental && self.invariant == Invariant::SameKeys {
             let session = self.broker.session(request.metadata.session_id).unwrap();
-            let keys = session.partitions.iter().map(|it| Key {
+            let keys = session.partitions.iter().map(|it| PartitionKey {
                 id: it.topic_id,
                 name: match &it.topic {
                     Some(name) if !session.uses_topic_ids => name.as_str().to_owned(),
@@ -208,7 +211,7 @@ impl Run {
             });
             prop_assert_eq!(&keys.collect::<BTreeSet<_>>(), &session_keys);
         }
-        if delivery == Delivery::Twice {
+        if delivery == Delivery::Duplicated {
             self.broker.respond(&self.broker_state, &request, 0);
         }
         if delivery == Delivery::ResponseLost {
@@ -216,7 +219,7 @@ impl Run {
             return Ok(None);
         }
         let verdict = self.receive(&response);
-        let reports_all = verdict.is_processable() && throttle == 0;
+        let reports_all = verdict.is_processable() && throttle_ms == 0;
         if reports_all && self.invariant == Invariant::SameState {
             self.processed += 1;
             self.compare()?;
@@ -230,13 +233,13 @@ impl Run {
             name: &key.name,
             partitions: [key.partition],
         });
-        let name_of = |session: &FetcherSession, key: &Key| {
+        let name_of = |session: &FetcherSession, key: &PartitionKey| {
             let name = session.topic_name(key.id).map(|name| name.as_str().to_owned());
-            if response.head.version >= 13 { name } else { Some(key.name.clone()) }
+            if response.header.version >= 13 { name } else { Some(key.name.clone()) }
         };
         let names = response.partitions.iter().map(|(key, _)| name_of(&self.session, key));
         let names: Vec<_> = names.collect();
-        let verdict = self.session.handle_response(response.head, topics);
+        let verdict = self.session.handle_response(response.header, topics);
         if verdict.is_processable() {
             if matches!(verdict, ResponseVerdict::Opened | ResponseVerdict::Sessionless) {
                 self.reported.clear();
@@ -261,14 +264,14 @@ impl Run {
                 _ if uses_topic_ids => None,
                 _ => Some(it.topic.as_str().to_owned()),
             };
-            let index = (it.topic.as_str().to_owned(), it.partition);
-            let reported = self.reported.get(&index);
-            let now = self.broker_state.read(id, name.as_deref(), it.partition);
-            prop_assert!(reported.is_some(), "{:?} was never reported", index);
+            let key = (it.topic.as_str().to_owned(), it.partition);
+            let reported = self.reported.get(&key);
+            let current = self.broker_state.read(id, name.as_deref(), it.partition);
+            prop_assert!(reported.is_some(), "{:?} was never reported", key);
             let reported = reported.unwrap();
             // The error code depends on whether the topic id resolved when the broker first saw it.
             let state = |it: &ReadResult| (it.high_watermark, it.log_start, it.error.code() != 0);
-            prop_assert_eq!(state(reported), state(&now), "{:?}", index);
+            prop_assert_eq!(state(reported), state(&current), "{:?}", key);
         }
         Ok(())
     }
@@ -296,8 +299,12 @@ impl Run {
     }
 }
 
-fn run(slots: u32, operations: &[Operation], invariant: Invariant) -> Result<Run, TestCaseError> {
-    let mut run = Run::new(slots, invariant);
+fn run(
+    slots: u32,
+    operations: &[Operation],
+    invariant: Invariant,
+) -> Result<Simulation, TestCaseError> {
+    let mut run = Simulation::new(slots, invariant);
     for operation in operations {
         run.step(operation)?;
     }

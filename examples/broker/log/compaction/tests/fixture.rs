@@ -4,7 +4,7 @@ use crate::args::Args;
 use crate::config::{BrokerDefaults, ConfigOverrides, TopicConfig};
 use crate::log::compaction::{CompactionPass, CompactionTrigger, compact, plan, reclaim};
 use crate::log::tests::leader::marker;
-use crate::log::{Compaction, Log, LogConfig, LogContext};
+use crate::log::{CompactionConfig, Log, LogConfig, LogContext};
 use crate::records::Records;
 use crate::storage::disk::injection;
 use crate::sync::lock;
@@ -18,14 +18,14 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// Producer ids below this are transactional.
-pub(super) const TRANSACTIONAL: i64 = 2;
+pub(super) const TRANSACTIONAL_PRODUCERS: i64 = 2;
 pub(super) const PRODUCERS: i64 = 4;
 /// The producer whose epoch is bumped by each transaction (`transaction.version` 2).
 pub(super) const TRANSACTION_V2_PRODUCER: i64 = 1;
-pub(super) const NON_IDEMPOTENT: i64 = PRODUCERS - 1;
+pub(super) const NON_IDEMPOTENT_PRODUCER: i64 = PRODUCERS - 1;
 
 /// The number of distinct keys.
-pub(super) const KEYS: u8 = 12;
+pub(super) const KEY_COUNT: u8 = 12;
 
 pub(super) const DELETE_RETENTION_MS: i64 = 100;
 pub(super) const RETENTION_MS: i64 = 250;
@@ -48,18 +48,18 @@ pub(super) enum Step {
     },
     Compact,
     /// Compaction for lack of space.
-    Reclaim,
+    CompactForSpace,
     /// Compaction with concurrent steps: before the first new segment is written, and after.
     CompactConcurrently(Vec<Self>, Vec<Self>),
     EnforceRetention,
     /// Deletes the given percentage of the log's offsets, from its start.
     DeleteRecords(i64),
-    Wait(i64),
+    AdvanceTime(i64),
     Restart,
     /// Crashes the process after this many file operations.
     CrashAfter(usize),
-    /// `Fail(n, m)` lets `n` file operations succeed and the next `m` fail, without a crash.
-    Fail(usize, usize),
+    /// `FailIo(n, m)` lets `n` file operations succeed and the next `m` fail, without a crash.
+    FailIo(usize, usize),
 }
 
 /// A record that was stored.
@@ -87,7 +87,7 @@ pub(super) struct Fixture {
     pub(super) log: Mutex<Log>,
     /// How many times the log was opened.
     open_count: usize,
-    /// Whether an injected I/O error stands for a crash, and whether any `Step::Fail` has run.
+    /// Whether an injected I/O error simulates a crash, and whether any `Step::FailIo` has run.
     crashes: bool,
     may_fail: bool,
     pub(super) now: i64,
@@ -95,7 +95,7 @@ pub(super) struct Fixture {
     end: i64,
     /// The epoch and the next sequence of each producer, and the last batch with its offset.
     sequences: BTreeMap<i64, (i16, i32)>,
-    last: BTreeMap<i64, (Vec<u8>, i64)>,
+    last_batches: BTreeMap<i64, (Vec<u8>, i64)>,
     /// Records below this offset were deleted by retention, and may reappear after a restart.
     retention_start: i64,
     /// Records below this offset were deleted by a client, and must not reappear.
@@ -103,7 +103,7 @@ pub(super) struct Fixture {
 }
 
 pub(super) fn config(deletes: bool) -> LogContext {
-    let compaction = Compaction {
+    let compaction = CompactionConfig {
         min_dirty_ratio: 0.0,
         min_lag_ms: 0,
         max_lag_ms: i64::MAX,
@@ -141,7 +141,7 @@ impl Fixture {
             stored: BTreeMap::new(),
             end: 0,
             sequences: BTreeMap::new(),
-            last: BTreeMap::new(),
+            last_batches: BTreeMap::new(),
             retention_start: 0,
             deleted_until: 0,
         };
@@ -158,7 +158,7 @@ impl Fixture {
         match step {
             Step::Write { producer, records } => self.send(Append::Records(producer, records)),
             Step::EndTransaction { producer, commits } => {
-                if self.first_open(producer).is_some() {
+                if self.first_open_offset(producer).is_some() {
                     self.send(Append::Marker(producer, commits));
                 }
             }
@@ -167,7 +167,7 @@ impl Fixture {
                 let compacted = compact(&self.log, self.time());
                 assert!(compacted.is_ok() || self.has_failed(), "{compacted:?}");
             }
-            Step::Reclaim => {
+            Step::CompactForSpace => {
                 let reclaimed = reclaim(&self.log, self.time());
                 assert!(reclaimed.is_ok() || self.has_failed(), "{reclaimed:?}");
             }
@@ -178,7 +178,7 @@ impl Fixture {
             }
             Step::DeleteRecords(percent) if !has_open => self.delete(percent),
             Step::EnforceRetention | Step::DeleteRecords(_) => {}
-            Step::Wait(ms) => self.now += ms,
+            Step::AdvanceTime(ms) => self.now += ms,
             Step::Restart => self.restart(),
             Step::CrashAfter(operations) => {
                 if self.directory.is_some() {
@@ -186,7 +186,7 @@ impl Fixture {
                     injection::crash_after(operations);
                 }
             }
-            Step::Fail(after, count) => {
+            Step::FailIo(after, count) => {
                 (self.crashes, self.may_fail) = (false, true);
                 injection::fail_after(after, count);
             }
@@ -242,10 +242,10 @@ impl Fixture {
 
     fn batch(&self, producer: i64, records: &[(u8, Value)]) -> Vec<u8> {
         let mut header = BatchHeader::new(self.time());
-        if producer != NON_IDEMPOTENT {
+        if producer != NON_IDEMPOTENT_PRODUCER {
             header.producer_id = producer;
             (header.producer_epoch, header.base_sequence) = self.sequence(producer);
-            header.is_transactional = producer < TRANSACTIONAL;
+            header.is_transactional = producer < TRANSACTIONAL_PRODUCERS;
         }
         let records: Vec<_> =
             records.iter().map(|(key, value)| ([*key], value.map(u16::to_be_bytes))).collect();
@@ -303,7 +303,8 @@ impl Fixture {
     /// sequence number of a producer whose records were all deleted is then unknown.
     fn may_have_lost_sequence(&self, append: &Append, code: ErrorCode) -> bool {
         let Append::Records(producer, _) = append else { return false };
-        let is_deleted = self.last.get(producer).is_some_and(|last| last.1 < self.retention_start);
+        let is_deleted =
+            self.last_batches.get(producer).is_some_and(|last| last.1 < self.retention_start);
         self.may_fail && is_deleted && code == ErrorCode::OutOfOrderSequenceNumber
     }
 
@@ -311,9 +312,9 @@ impl Fixture {
     fn record_stored(&mut self, append: Append, batch: Vec<u8>) {
         match append {
             Append::Records(producer, records) => {
-                self.last.insert(producer, (batch, self.end));
+                self.last_batches.insert(producer, (batch, self.end));
                 for (key, value) in records {
-                    let is_committed = (producer >= TRANSACTIONAL).then_some(true);
+                    let is_committed = (producer >= TRANSACTIONAL_PRODUCERS).then_some(true);
                     self.stored
                         .insert(self.end, ModelRecord { producer, key, value, is_committed });
                     self.end += 1;
@@ -326,7 +327,7 @@ impl Fixture {
                     .for_each(|record| record.is_committed = record.is_committed.or(Some(commits)));
                 if producer == TRANSACTION_V2_PRODUCER {
                     self.sequences.insert(producer, (self.sequence(producer).0 + 1, 0));
-                    self.last.remove(&producer);
+                    self.last_batches.remove(&producer);
                 }
                 self.end += 1;
             }
@@ -334,7 +335,7 @@ impl Fixture {
     }
 
     fn retry(&mut self, producer: i64) {
-        let Some((batch, offset)) = self.last.get(&producer).cloned() else { return };
+        let Some((batch, offset)) = self.last_batches.get(&producer).cloned() else { return };
         // The state of a producer whose records were deleted may be gone.
         if offset >= self.retention_start {
             let retried = self.produce(&batch).unwrap();
@@ -355,7 +356,7 @@ impl Fixture {
         }
     }
 
-    fn first_open(&self, producer: i64) -> Option<i64> {
+    fn first_open_offset(&self, producer: i64) -> Option<i64> {
         let mut records = self.stored.iter();
         records.find(|(_, it)| it.producer == producer && it.is_committed.is_none()).map(|it| *it.0)
     }
@@ -364,25 +365,27 @@ impl Fixture {
         let log = lock(&self.log);
         assert_eq!(log.end(), self.end);
         assert!((self.deleted_until..=self.retention_start).contains(&log.start()));
-        let open = (0..TRANSACTIONAL).filter_map(|producer| self.first_open(producer)).min();
-        let stable = open.unwrap_or(self.end);
-        assert_eq!(log.last_stable_offset(), stable);
+        let open = (0..TRANSACTIONAL_PRODUCERS)
+            .filter_map(|producer| self.first_open_offset(producer))
+            .min();
+        let last_stable_offset = open.unwrap_or(self.end);
+        assert_eq!(log.last_stable_offset(), last_stable_offset);
 
-        let mut seen = BTreeMap::new();
+        let mut consumed = BTreeMap::new();
         for (offset, key, value) in read(&log) {
             let stored = &self.stored[&offset];
             assert_eq!((stored.key, stored.value), (key, value), "offset {offset}");
             assert_eq!(stored.is_committed, Some(true), "offset {offset}");
-            seen.insert(key, value);
+            consumed.insert(key, value);
         }
-        for key in 0..KEYS {
-            let mut records = self.stored.range(..stable).rev();
+        for key in 0..KEY_COUNT {
+            let mut records = self.stored.range(..last_stable_offset).rev();
             let last = records.find(|(_, it)| it.key == key && it.is_committed == Some(true));
             let last = last.filter(|(offset, _)| **offset >= log.start());
-            let seen = seen.get(&key).copied().flatten();
+            let consumed = consumed.get(&key).copied().flatten();
             let is_deleted = last.is_none_or(|(offset, _)| *offset < self.retention_start);
-            if seen.is_some() || !is_deleted {
-                assert_eq!(seen, last.and_then(|(_, record)| record.value), "key {key}");
+            if consumed.is_some() || !is_deleted {
+                assert_eq!(consumed, last.and_then(|(_, record)| record.value), "key {key}");
             }
         }
     }

@@ -1,0 +1,118 @@
+//! Corruption that a crash cannot cause, and data directories that must be rejected.
+
+use super::{NOW, TempDir, append, snapshot};
+use crate::random::SystemRandom;
+use crate::storage::{Disk, Identity, InitialVoters, METADATA_LOG_DIR, Recovered};
+use kafka_coordination::kraft::format::InitialQuorum;
+use kafka_coordination::kraft::log::{OffsetAndEpoch, encode_snapshot_footer};
+use kafka_coordination::kraft::voters::{Endpoint, KRaftVersion, VoterSet};
+use kafka_coordination::kraft::{ElectionState, Persist};
+use std::fs;
+
+#[test]
+fn a_corrupt_batch_fails_recovery_and_the_log_is_unchanged() {
+    let dir = TempDir::new("middle");
+    let mut disk = dir.open().unwrap().disk;
+    append(&mut disk, 1, 3);
+    let election = ElectionState::with_elected_leader(1, 1, None, []).unwrap();
+    disk.persist(&Persist { election, version: KRaftVersion::V1 }).unwrap();
+    drop(disk);
+    let log = dir.file("00000000000000000000.log");
+    let intact = fs::read(&log).unwrap();
+    for position in 0..intact.len() {
+        let mut bytes = intact.clone();
+        bytes[position] ^= 0x40;
+        fs::write(&log, &bytes).unwrap();
+        assert!(dir.open().is_err(), "byte {position}");
+        assert!(fs::read(&log).unwrap() == bytes, "byte {position}");
+    }
+}
+
+#[test]
+fn a_directory_that_lacks_a_file_is_rejected() {
+    let dir = TempDir::new("lacking");
+    let Recovered { mut disk, meta, .. } = dir.open().unwrap();
+    append(&mut disk, 1, 1);
+    let election = ElectionState::with_elected_leader(1, 1, None, []).unwrap();
+    disk.persist(&Persist { election, version: KRaftVersion::V1 }).unwrap();
+    drop(disk);
+    let missing = [dir.file("00000000000000000000.log"), dir.0.join("meta.properties")];
+    for file in missing.iter().chain([&dir.0.join(METADATA_LOG_DIR)]) {
+        let moved_path = dir.0.join("away");
+        fs::rename(file, &moved_path).unwrap();
+        assert!(dir.open().is_err(), "without {}", file.display());
+        fs::rename(&moved_path, file).unwrap();
+    }
+    fs::copy(&missing[0], dir.file("00000000000000000002.log")).unwrap();
+    assert!(dir.open().is_err(), "two segments, of which only one would be read");
+    fs::remove_file(dir.file("00000000000000000002.log")).unwrap();
+    let Recovered { meta: recovered_meta, storage, .. } = dir.open().unwrap();
+    assert_eq!((recovered_meta, storage.log.end_offset()), (meta, 3));
+}
+
+#[test]
+fn a_directory_that_an_older_kafka_formatted_is_accepted() {
+    let dir = TempDir::new("older");
+    drop(dir.open().unwrap());
+    fs::remove_dir_all(dir.0.join(METADATA_LOG_DIR)).unwrap();
+    fs::write(dir.0.join("bootstrap.checkpoint"), "").unwrap();
+    assert_eq!(dir.open().unwrap().storage.log.end_offset(), 0);
+}
+
+#[test]
+fn a_corrupt_snapshot_does_not_replace_the_log() {
+    let dir = TempDir::new("unsound");
+    let Recovered { mut disk, storage, .. } = dir.open().unwrap();
+    append(&mut disk, 1, 1);
+    let log = fs::read(dir.file("00000000000000000000.log")).unwrap();
+    let id = OffsetAndEpoch::new(100, 2);
+    let intact = snapshot(id, storage.control.voters());
+    let mut flipped = intact.clone();
+    flipped[intact.len() / 2] ^= 1;
+    // The footer is a batch of its own.
+    let header = intact.len() - footer_length();
+    for bytes in [&flipped[..], &intact[..intact.len() - 1], &intact[..header], &[]] {
+        disk.snapshots.begin_receiving(id).unwrap();
+        disk.snapshots.write_chunk(bytes).unwrap();
+        assert!(disk.snapshots.finish_receiving().is_err(), "{} bytes", bytes.len());
+        assert!(!disk.snapshots.ids().contains(&id));
+    }
+    drop(disk);
+    let path = dir.file("00000000000000000100-0000000002.checkpoint");
+    for bytes in [&flipped[..], &intact[..header], &[]] {
+        fs::write(&path, bytes).unwrap();
+        assert!(dir.open().is_err(), "{} bytes", bytes.len());
+        assert_eq!(fs::read(dir.file("00000000000000000000.log")).unwrap(), log);
+    }
+    fs::write(&path, &intact).unwrap();
+    assert_eq!(dir.open().unwrap().storage.log.start_offset(), 100);
+}
+
+fn footer_length() -> usize {
+    let mut bytes = Vec::new();
+    encode_snapshot_footer(0, 0, NOW, &mut bytes).unwrap();
+    bytes.len()
+}
+
+#[test]
+fn formatting_requires_a_quorum_and_a_valid_cluster_id() {
+    let dir = TempDir::new("refused");
+    let try_format = |cluster_id: Option<&str>, quorum| {
+        let identity = Identity {
+            node_id: 1,
+            cluster_id: cluster_id.map(str::to_owned),
+            advertised: Endpoint::new("CONTROLLER", "localhost", 9093),
+        };
+        let initial_voters = InitialVoters { quorum, ..InitialVoters::default() };
+        let random = &mut SystemRandom::new();
+        Disk::open(&dir.0, &identity, &initial_voters, VoterSet::empty(), NOW, random).is_ok()
+    };
+    assert!(!try_format(Some("cluster"), InitialQuorum::Unspecified), "no bootstrap servers");
+    assert!(!try_format(None, InitialQuorum::Standalone), "no cluster id");
+    assert!(
+        !try_format(Some("a\nnode.id=2"), InitialQuorum::Standalone),
+        "a newline in the cluster id"
+    );
+    assert!(!dir.0.join("meta.properties").exists());
+    assert!(try_format(Some("cluster"), InitialQuorum::Standalone));
+}

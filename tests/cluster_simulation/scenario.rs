@@ -1,0 +1,164 @@
+//! The parameters that a seed determines before a run: cluster size, workload and mix of faults.
+
+use kafka_coordination::{
+    Random as _, SeededRandom, TopicId, TopicIdPartition, TransactionVersion,
+};
+use std::num::NonZeroU32;
+
+pub(crate) const REPLICA_LAG_MAX_MS: i64 = 1_000;
+pub(crate) const BROKER_SESSION_TIMEOUT_MS: i64 = 700;
+pub(crate) const REQUEST_TIMEOUT_MS: i64 = 700;
+pub(crate) const MIN_ISR: usize = 2;
+
+pub(crate) const OFFSETS_PARTITION: TopicIdPartition =
+    TopicIdPartition::new(TopicId::from_u128(1), 0);
+pub(crate) const TRANSACTION_STATE_TOPIC: TopicId = TopicId::from_u128(2);
+pub(crate) const TRANSACTION_PARTITIONS: u32 = 2;
+pub(crate) const INPUT_TOPIC: TopicId = TopicId::from_u128(3);
+pub(crate) const INPUT_PARTITIONS: i32 = 2;
+/// The record count of each input partition.
+pub(crate) const INPUT_RECORDS: i64 = 10;
+pub(crate) const OUTPUT_PARTITION: TopicIdPartition =
+    TopicIdPartition::new(TopicId::from_u128(4), 0);
+/// The topic that the `DeleteRecords` and `RecreateTopic` faults act on.
+pub(crate) const EVENTS_TOPIC: &str = "events";
+
+/// The single random number generator of a run.
+pub(crate) struct Rng(pub(crate) SeededRandom);
+
+impl Rng {
+    pub(crate) fn below(&mut self, bound: usize) -> usize {
+        self.0.below(NonZeroU32::new(bound as u32).unwrap()) as usize
+    }
+
+    pub(crate) fn between(&mut self, min: i64, max: i64) -> i64 {
+        min + self.below((max - min + 1) as usize) as i64
+    }
+
+    pub(crate) fn percent(&mut self, chance: usize) -> bool {
+        self.below(100) < chance
+    }
+
+    pub(crate) fn pick<T: Copy>(&mut self, items: &[T]) -> T {
+        items[self.below(items.len())]
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Fault {
+    /// A broker flushes its logs and stops, without a controlled shutdown.
+    Stop,
+    ControlledShutdown,
+    /// A broker stops, and loses a random tail of each log.
+    Crash,
+    /// A broker's process is suspended.
+    Pause,
+    /// A broker stops reading the metadata log.
+    MetadataStall,
+    /// A broker's `AlterPartition` requests, or their responses, are lost.
+    AlterPartitionOutage,
+    /// A network partition between two brokers, or between a broker and the controller.
+    NetworkPartition,
+    /// The messages in one direction of a link arrive late.
+    StalledLink,
+    /// The controller ends a broker's session early.
+    FenceBroker,
+    ElectLeader,
+    Reassignment,
+    /// A broker's storage fails appends and truncations.
+    FullDisk,
+    DeleteRecords,
+    RecreateTopic,
+    /// A consume-transform-produce client restarts without leaving its group.
+    ProcessorCrash,
+    /// A consume-transform-produce client is suspended for about its session timeout, or longer.
+    ProcessorPause,
+    /// A lagging follower briefly becomes the leader, which the previous leader may not notice.
+    LeadershipFlap,
+    /// A follower crashes while its leader cannot deliver the `AlterPartition` request that adds
+    /// the follower to the ISR.
+    CrashDuringIsrExpansion,
+    /// A leader that is cut off from followers and metadata accepts writes, while its successor
+    /// deletes records.
+    IsolatedLeader,
+}
+
+/// Each fault with its base weight. A run multiplies each weight by 0, 1 or 3.
+const FAULTS: [(Fault, usize); 19] = [
+    (Fault::Stop, 2),
+    (Fault::ControlledShutdown, 2),
+    (Fault::Crash, 4),
+    (Fault::Pause, 2),
+    (Fault::MetadataStall, 5),
+    (Fault::AlterPartitionOutage, 2),
+    (Fault::NetworkPartition, 4),
+    (Fault::StalledLink, 2),
+    (Fault::FenceBroker, 5),
+    (Fault::ElectLeader, 6),
+    (Fault::Reassignment, 2),
+    (Fault::FullDisk, 1),
+    (Fault::DeleteRecords, 3),
+    (Fault::RecreateTopic, 1),
+    (Fault::ProcessorCrash, 1),
+    (Fault::ProcessorPause, 3),
+    (Fault::LeadershipFlap, 6),
+    (Fault::CrashDuringIsrExpansion, 3),
+    (Fault::IsolatedLeader, 3),
+];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Workload {
+    /// Producers on [`EVENTS_TOPIC`].
+    Producers,
+    /// Like `Producers`, but the controller may elect replicas that lack committed records. Only
+    /// convergence is checked.
+    UncleanElections,
+    /// Like `Producers`, plus a consumer group that copies the input to the output in transactions.
+    ExactlyOnce,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct ScenarioConfig {
+    pub(crate) workload: Workload,
+    pub(crate) brokers: i32,
+    pub(crate) event_partitions: i32,
+    pub(crate) transaction_version: TransactionVersion,
+    /// The faults to pick from, each repeated according to its weight.
+    pub(crate) faults: Vec<Fault>,
+    /// The longest time between two faults.
+    pub(crate) fault_interval_ms: i64,
+    pub(crate) faults_end_ms: i64,
+    pub(crate) latency_ms: i64,
+    pub(crate) message_loss_percent: usize,
+    pub(crate) message_delay_percent: usize,
+    /// The longest time between two writes of a producer.
+    pub(crate) write_interval_ms: i64,
+    pub(crate) fetch_max_bytes: i32,
+    pub(crate) fetch_session_slots: u32,
+}
+
+impl ScenarioConfig {
+    pub(crate) fn new(workload: Option<Workload>, rng: &mut Rng) -> Self {
+        use Workload::{ExactlyOnce, Producers, UncleanElections};
+        let picked = rng.pick(&[Producers, Producers, UncleanElections, ExactlyOnce, ExactlyOnce]);
+        let mut faults = vec![Fault::ElectLeader];
+        for (fault, weight) in FAULTS {
+            faults.extend([fault].repeat(weight * rng.pick(&[0, 1, 1, 3])));
+        }
+        Self {
+            workload: workload.unwrap_or(picked),
+            brokers: rng.pick(&[3, 3, 4, 4, 5]),
+            event_partitions: rng.pick(&[1, 1, 2]),
+            transaction_version: rng.pick(&[TransactionVersion::V0, TransactionVersion::V2]),
+            faults,
+            fault_interval_ms: rng.pick(&[200, 600, 1_500]),
+            faults_end_ms: 8_000,
+            latency_ms: rng.pick(&[5, 20, 50]),
+            message_loss_percent: rng.pick(&[0, 0, 1, 4]),
+            message_delay_percent: rng.pick(&[0, 1, 5]),
+            write_interval_ms: rng.pick(&[60, 200, 1_500]),
+            fetch_max_bytes: rng.pick(&[1, 200, 1 << 20]),
+            fetch_session_slots: rng.pick(&[1, 100, 100, 100]),
+        }
+    }
+}

@@ -1,0 +1,64 @@
+//! Clients of the classic and the consumer protocol, in groups that migrate between the two, under
+//! random log, clock and metadata behavior.
+//!
+//! Consumer groups:
+//!
+//! - GN-1: no partition has two owners.
+//! - GN-2: if nothing changes any more and members follow their assignments, each converges to its
+//!   target assignment.
+//! - GN-3: a group equals the replay of its log, also after compaction.
+//! - GN-4: a failed write is rolled back completely, in groups and in timeouts.
+//! - GN-5: a rejected request writes nothing.
+//! - GN-6: member epoch <= assignment epoch <= group epoch. The last two never decrease.
+//! - GN-7: a call bumps the group epoch by at most one.
+//! - GN-8: no member is assigned a partition before its previous owner has revoked it or has left.
+//! - GN-9: a member is in the state `Unrevoked` if and only if it has partitions to revoke.
+//! - GN-10: each member has a session timeout, and a rebalance timeout if it has partitions to
+//!   revoke.
+//! - GN-11: a heartbeat that changes nothing writes nothing.
+//! - GN-12: a member whose responses were lost is not fenced, if its epoch has advanced at most
+//!   once and no lost response revoked a partition that it still owns.
+//! - GN-13: a group is subscribed to exactly the topics that its members subscribe to, by name or
+//!   by regex.
+//! - GN-14: a group without members has no target assignment and no regexes.
+//! - GN-15: no partition of a member has an assignment epoch above the member epoch.
+//! - GN-16: an instance id belongs to one member.
+//! - GN-17: the same sequence of calls gives the same responses and records.
+//! - GN-18: no integer overflows. A consumer group at the maximum epoch stays there.
+//! - GN-19: a static member never gets `UNRELEASED_INSTANCE_ID` for its own instance id.
+//!
+//! Groups that migrate between the protocols:
+//!
+//! - GM-1: no partition is consumed by two current members, not even during a migration.
+//! - GM-2: after any migrations, a stable group consumes each partition of its topics once, if a
+//!   classic leader notices new partitions.
+//! - GM-3: a group id belongs to one group, of one type.
+//! - GM-4: a migration keeps the members, except for the one that causes it.
+//! - GM-5: a migration changes no committed or pending transactional offset.
+//! - GM-6: the generation of a classic group continues as the epoch of the consumer group, and vice
+//!   versa. It never decreases, except that generation 1 follows the maximum.
+//! - GM-7: a consumer group has only classic members if the policy forbids the downgrade, or if no
+//!   member has left since the last one switched to the classic protocol.
+//! - GM-8: a classic group has no member of the consumer protocol.
+//! - GM-9: a load restores the group and its type.
+//! - GM-10: a rejected request or failed write leaves group, members and timers unchanged.
+//! - GM-11: each request gets exactly one response, whatever happens to its group.
+//! - GM-12: no timer from before a migration has an effect after it.
+//! - GM-13: each member has a session timeout. Exactly the classic members that have to join or
+//!   sync have a join or sync timeout.
+//! - GM-14: a partition that a classic member is assigned has no other owner.
+//! - GM-15: embedded subscriptions and assignments round-trip, and decoding never panics.
+//! - GM-16: no response depends on the order of a hash table.
+//! - GM-17: a `SyncGroup` that repeats the protocol of its `JoinGroup` response never gets
+//!   `INCONSISTENT_GROUP_PROTOCOL`.
+
+mod checker;
+mod client;
+mod downgrades;
+mod embedded_protocol;
+mod invariants;
+mod simulation;
+mod snapshot;
+
+pub(crate) use invariants::fraction_of_cases;
+pub(crate) use snapshot::{Record, compacted, replayed};

@@ -1,0 +1,521 @@
+//! Simulates clients, a coordinator, and a log that may delay or reject writes, be compacted, or
+//! fail over to another broker.
+//!
+//! The parent module defines the invariant labels GS-n.
+
+mod cluster;
+mod requests;
+
+use super::checker::{self, Groups, clear_unpersisted_state, deadlines, groups, without_timers};
+use super::client::{Client, SOURCE_TOPIC};
+use crate::mixed_protocols::{Record, compacted, replayed};
+use kafka_coordination::group::assignor::AssignorError;
+use kafka_coordination::group::streams::assignor::{
+    StickyTaskAssignor, TaskAssignment, TaskAssignor, TaskGroupSpec,
+};
+use kafka_coordination::group::streams::{
+    DescriptionEpochs, DescriptionEvent, StreamsConfig, StreamsSettings, TaskRole,
+};
+use kafka_coordination::group::{
+    GroupConfig, GroupCoordinator, GroupEnv, GroupOutput, GroupResponse, GroupWrite,
+};
+use kafka_coordination::group_record::{StreamsGroupRecord, StreamsRecordValue};
+use kafka_coordination::metadata::ClusterImage;
+use kafka_coordination::{ErrorCode, Monotonic, RequestId, SeededRandom, Timestamp};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// A bug that is injected on purpose, and that the checker must detect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Fault {
+    None,
+    /// A member acknowledges a revocation and keeps running the tasks.
+    KeepsRunning,
+    /// Each thread reports a different process id, even if threads share a process.
+    IgnoresProcesses,
+    /// As in Kafka, a response has the tasks only if its own request has changed them.
+    SendsTasksOnce,
+    /// Another broker serves the groups before it has read the log to its end.
+    PartialLoad,
+    /// A failed write is reported as appended.
+    KeepsFailedWrite,
+    /// The assignor leaves the standbys out.
+    NoStandbys,
+    /// The coordinator is configured without the topology description plugin.
+    NoPlugin,
+}
+
+/// An operation. Indexes are taken modulo the number of items.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Op {
+    /// A client sends a heartbeat, unless it waits for a response.
+    Heartbeat(u8),
+    /// A client revokes its unassigned tasks and sends a heartbeat. All pending writes are
+    /// committed.
+    HeartbeatAndFlush(u8),
+    /// Time passes, topics are created, and each client does a `HeartbeatAndFlush`. The bits select
+    /// the clients whose responses are lost.
+    HeartbeatRound(u8),
+    /// The response that a client waits for is lost.
+    LoseResponse(u8),
+    /// A client crashes and restarts, maybe in another process.
+    Restart(u8, Option<u8>),
+    /// A client leaves; temporarily if it is static and the flag is set.
+    Leave(u8, bool),
+    /// All clients of a group leave.
+    StopGroup(u8),
+    CommitOffset(u8),
+    /// A request that the coordinator must reject.
+    InvalidRequest(u8, u8),
+    /// Time passes, and each timer fires when it is due.
+    AdvanceClock(u16),
+    /// The broker's wall clock jumps.
+    SkewWallClock(i16),
+    /// The write in flight succeeds.
+    WriteSucceeds,
+    /// The write in flight fails.
+    WriteFails(u8),
+    AdvanceHighWatermark,
+    /// The internal topics that responses have asked for are created.
+    CreateTopics,
+    /// A topic is created, gets another partition, or is deleted.
+    ChangeTopic(u8),
+    /// A group's `streams.num.standby.replicas` is set.
+    SetStandbyReplicas(u8, u8),
+    /// Sets a group's stored topology description epoch to -2, -1 or 0.
+    SetDescriptionEpoch(u8, u8),
+    /// Another broker loads the log. The value selects where the log is truncated, and the records
+    /// that compaction has removed.
+    Failover(u64),
+    DeleteGroup(u8),
+    /// A classic member joins, which converts an empty group.
+    ClassicJoin(u8),
+    ExpireOffsets,
+    /// All clients send heartbeats, without faults, until the groups are stable.
+    Converge,
+}
+
+const GROUPS: [&str; 2] = ["a", "b"];
+/// The group, the instance id and the first process of each client.
+pub(super) const CLIENTS: [(&str, Option<&str>, u8); 7] = [
+    ("a", Some("i0"), 0),
+    ("a", None, 0),
+    ("a", Some("i1"), 1),
+    ("a", None, 1),
+    ("a", None, 2),
+    ("b", Some("i0"), 0),
+    ("b", None, 1),
+];
+const SESSION_TIMEOUT_MS: i32 = 12_000;
+const STANDBYS_MAX: usize = 2;
+
+/// The kind of a coordinator call, which selects the invariants to check.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum CallKind {
+    Heartbeat,
+    WriteDescriptionEpochs,
+    /// A failed write or a load, after which the groups may be in an earlier state.
+    RollbackOrLoad,
+    Other,
+}
+
+#[derive(Debug)]
+struct WithoutStandbys;
+
+impl TaskAssignor for WithoutStandbys {
+    fn name(&self) -> &'static str {
+        "faulty"
+    }
+
+    fn assign(&self, group: &TaskGroupSpec<'_>) -> Result<TaskAssignment, AssignorError> {
+        StickyTaskAssignor.assign(&TaskGroupSpec::new(group.subtopologies, group.members))
+    }
+}
+
+pub(super) struct Simulation {
+    config: GroupConfig,
+    fault: Fault,
+    coordinator: GroupCoordinator,
+    /// The groups after the last call.
+    live: Groups,
+    image: ClusterImage,
+    topics_to_create: BTreeMap<String, i32>,
+    standbys: [usize; GROUPS.len()],
+    now: i64,
+    clock_skew_ms: i64,
+    /// The groups may have reached the maximum epoch.
+    is_near_max_epoch: bool,
+    log: Vec<Record>,
+    /// The end offsets of the writes that are not committed yet.
+    uncommitted_end_offsets: Vec<usize>,
+    high_watermark: usize,
+    /// Coordinators that replayed the whole log and its committed part, each with its groups.
+    log_replay: (GroupCoordinator, Groups),
+    committed: (GroupCoordinator, Groups),
+    in_flight: Option<GroupWrite>,
+    clients: Vec<Client>,
+    /// The last value used for a request id or member id.
+    last_id: u64,
+    /// The requests without a response.
+    open_requests: BTreeSet<u64>,
+    /// All outputs of the coordinator, if recording is enabled.
+    pub(super) recorded_outputs: Option<Vec<String>>,
+}
+
+impl Simulation {
+    pub(super) fn new(fault: Fault, batch_max_bytes: usize, hash_seed: u64) -> Self {
+        let mut streams = StreamsConfig::default()
+            .with_session_timeout_ms(SESSION_TIMEOUT_MS, (1_000, 60_000))
+            .with_assignment_interval_ms(100, (0, 15_000))
+            .with_initial_rebalance_delay_ms(500)
+            .with_standby_replicas(1, STANDBYS_MAX as i32)
+            .with_description_plugin(fault != Fault::NoPlugin);
+        if fault == Fault::NoStandbys {
+            streams = streams.with_assignors(vec![Arc::new(WithoutStandbys)]);
+        }
+        let config = GroupConfig::default()
+            .with_hash_seed(hash_seed)
+            .with_batch_max_bytes(batch_max_bytes)
+            .with_offsets_retention_ms(20_000)
+            .with_streams_groups(streams);
+        let empty = || (GroupCoordinator::new(config.clone()), Groups::new());
+        let clients = (1..).zip(CLIENTS).map(|(last_id, (group_id, instance_id, process))| {
+            let mut client = Client { group_id, instance_id, ..Client::default() };
+            client.restart(last_id, process);
+            client
+        });
+        let mut simulation = Self {
+            coordinator: empty().0,
+            log_replay: empty(),
+            committed: empty(),
+            config,
+            fault,
+            live: Groups::new(),
+            image: ClusterImage::new(),
+            topics_to_create: BTreeMap::new(),
+            standbys: [1; GROUPS.len()],
+            now: 1_000_000,
+            clock_skew_ms: 0,
+            is_near_max_epoch: false,
+            log: Vec::new(),
+            uncommitted_end_offsets: Vec::new(),
+            high_watermark: 0,
+            in_flight: None,
+            clients: clients.collect(),
+            last_id: CLIENTS.len() as u64,
+            open_requests: BTreeSet::new(),
+            recorded_outputs: None,
+        };
+        simulation.call(CallKind::RollbackOrLoad, GroupCoordinator::loaded);
+        simulation.create_topic(SOURCE_TOPIC, 3);
+        simulation
+    }
+
+    /// Continues with empty groups at this epoch, and a clock that is about to overflow.
+    pub(super) fn begin_near_overflow(&mut self, epoch: i32) {
+        for group in 0..GROUPS.len() as u8 {
+            self.apply_op(Op::HeartbeatAndFlush(group * 5));
+            self.apply_op(Op::StopGroup(group));
+        }
+        for (key, value) in &mut self.log {
+            let mut record = StreamsGroupRecord::decode(key, value.as_deref()).unwrap();
+            match &mut record.value {
+                StreamsRecordValue::Metadata(Some(it)) => it.epoch = epoch,
+                StreamsRecordValue::TargetAssignmentMetadata(Some(it)) => it.epoch = epoch,
+                _ => continue,
+            }
+            record.encode_value(value.insert(Vec::new()));
+        }
+        (self.is_near_max_epoch, self.clock_skew_ms) = (true, i64::MAX - self.now - 20_000);
+        self.fail_over(0);
+        (0..CLIENTS.len()).for_each(|client| self.restart(client, None));
+    }
+
+    pub(super) fn apply_op(&mut self, operation: Op) {
+        let client = |index: u8| usize::from(index) % CLIENTS.len();
+        let group = |index: u8| usize::from(index) % GROUPS.len();
+        match operation {
+            Op::Heartbeat(index) => self.heartbeat(client(index)),
+            Op::HeartbeatAndFlush(index) => self.send_and_flush(client(index), false),
+            Op::HeartbeatRound(lost_response_mask) => self.heartbeat_round(600, lost_response_mask),
+            Op::LoseResponse(index) => self.clients[client(index)].on_failure(),
+            Op::Restart(index, process) => self.restart(client(index), process),
+            Op::Leave(index, is_temporary) => self.leave(client(index), is_temporary),
+            Op::StopGroup(index) => {
+                let clients =
+                    (0..CLIENTS.len()).filter(|&it| CLIENTS[it].0 == GROUPS[group(index)]);
+                clients.for_each(|client| self.leave(client, false));
+                self.commit_all_writes();
+            }
+            Op::CommitOffset(index) => self.commit(client(index)),
+            Op::InvalidRequest(index, kind) => self.send_invalid(client(index), kind),
+            Op::AdvanceClock(ms) => self.advance(ms.into()),
+            Op::SkewWallClock(ms) => {
+                self.clock_skew_ms = self.clock_skew_ms.saturating_add(ms.into());
+            }
+            Op::WriteSucceeds => self.append(Ok(())),
+            Op::WriteFails(code) => {
+                let codes = [ErrorCode::NotEnoughReplicas, ErrorCode::MessageTooLarge];
+                self.append(Err(codes[usize::from(code % 8 == 0)]));
+            }
+            Op::AdvanceHighWatermark => self.replicate(),
+            Op::CreateTopics => self.create_internal_topics(),
+            Op::ChangeTopic(selector) => self.change_topic(selector),
+            Op::SetStandbyReplicas(index, replicas) => {
+                self.standbys[group(index)] = usize::from(replicas) % (STANDBYS_MAX + 1);
+                self.configure();
+            }
+            Op::SetDescriptionEpoch(index, stored) => {
+                let epochs = DescriptionEpochs { stored: i32::from(stored % 3) - 2, failed: -1 };
+                self.call(CallKind::WriteDescriptionEpochs, |it, env| {
+                    it.write_description_epochs(0, &[(GROUPS[group(index)], epochs)], env);
+                });
+            }
+            Op::Failover(selector) => self.fail_over(selector),
+            Op::DeleteGroup(index) => {
+                let request = self.request_id();
+                self.call(CallKind::Other, |it, env| {
+                    it.delete_groups(request, &[GROUPS[group(index)]], env);
+                });
+            }
+            Op::ClassicJoin(index) => self.join_classic(GROUPS[group(index)]),
+            Op::ExpireOffsets => _ = self.call(CallKind::Other, |it, env| it.inspect().sweep(env)),
+            Op::Converge => self.converge(),
+        }
+    }
+
+    fn request_id(&mut self) -> RequestId {
+        self.last_id += 1;
+        self.open_requests.insert(self.last_id);
+        RequestId(self.last_id)
+    }
+
+    /// Calls the coordinator and executes its outputs. Returns the responses.
+    fn execute(
+        &mut self,
+        call: impl FnOnce(&mut GroupCoordinator, &mut GroupEnv<'_>),
+    ) -> Vec<(u64, GroupResponse)> {
+        let env = &mut GroupEnv {
+            now: Monotonic::from_millis(self.now),
+            time: Timestamp::from_millis(self.now.saturating_add(self.clock_skew_ms)),
+            image: &self.image,
+            random: &mut SeededRandom::new(self.last_id),
+        };
+        call(&mut self.coordinator, env);
+        let mut responses = Vec::new();
+        while let Some(output) = self.coordinator.poll() {
+            if let Some(recorded_outputs) = &mut self.recorded_outputs {
+                recorded_outputs.push(format!("{output:?}"));
+            }
+            match output {
+                GroupOutput::Append(write) => assert!(self.in_flight.replace(write).is_none()),
+                GroupOutput::Respond { request, response } => {
+                    assert!(self.open_requests.remove(&request.0), "one response to each request");
+                    responses.push((request.0, response));
+                }
+                other => panic!("{other:?}"),
+            }
+        }
+        responses
+    }
+
+    /// Like `execute`, but also checks the invariants and delivers the responses to the clients.
+    fn call(
+        &mut self,
+        kind: CallKind,
+        call: impl FnOnce(&mut GroupCoordinator, &mut GroupEnv<'_>),
+    ) -> Vec<(u64, GroupResponse)> {
+        let responses = self.execute(call);
+        let before = std::mem::replace(&mut self.live, groups(&mut self.coordinator));
+        if kind != CallKind::RollbackOrLoad {
+            checker::check_transition(
+                &before,
+                &self.live,
+                kind == CallKind::WriteDescriptionEpochs,
+            );
+            self.check_new_targets(&before, kind);
+        }
+        self.check_events(&before);
+        self.check_log(kind);
+        self.live.values().for_each(checker::check_state);
+        let next_deadline = self.coordinator.next_deadline();
+        assert!(
+            deadlines(&self.live)
+                .all(|it| next_deadline.is_some_and(|next_deadline| next_deadline <= it)),
+            "GS-8"
+        );
+        for (request, response) in &responses {
+            self.deliver(*request, response);
+        }
+        self.check_running_tasks();
+        responses
+    }
+
+    /// GS-10: each new target assignment is valid. When the initial rebalance delay ends, the
+    /// assignment uses the topics and configs that the last heartbeat saw, so any task and standby
+    /// counts are accepted then.
+    fn check_new_targets(&self, before: &Groups, kind: CallKind) {
+        for (id, standbys) in GROUPS.into_iter().zip(self.standbys) {
+            let Some(group) = self.live.get(id).map(|it| &it.description) else { continue };
+            let previous = before.get(id).map_or(1, |it| it.description.assignment_epoch);
+            if group.members.is_empty() || group.assignment_epoch == previous {
+                continue;
+            }
+            let is_valid = if kind == CallKind::Heartbeat {
+                checker::is_valid_target_assignment(
+                    group,
+                    self.task_count_if_ready(id).unwrap_or(0),
+                    standbys,
+                )
+            } else {
+                let active = group.members.iter().map(|it| it.target.active.len()).sum::<usize>();
+                (0..=STANDBYS_MAX)
+                    .any(|it| checker::is_valid_target_assignment(group, active as i32 / 2, it))
+            };
+            assert!(is_valid, "GS-10: {group:?}");
+        }
+    }
+
+    /// GS-11: each change of the topology epochs emits an event.
+    fn check_events(&mut self, before: &Groups) {
+        let events = std::iter::from_fn(|| self.coordinator.poll_description_event());
+        let events: Vec<_> = events.collect();
+        for id in GROUPS {
+            let epochs = |groups: &Groups| groups.get(id).map(|it| it.description.topology_epochs);
+            let has_event = events.contains(&DescriptionEvent::Changed { group_id: id.into() });
+            let is_reported = has_event || epochs(before) == epochs(&self.live);
+            assert!(is_reported || self.fault == Fault::NoPlugin, "GS-11: no event for {id}");
+        }
+    }
+
+    /// GS-5, GS-6: groups equal the replay of the log, also after a failed write.
+    fn check_log(&mut self, kind: CallKind) {
+        if self.in_flight.is_none() {
+            let invariant = if kind == CallKind::RollbackOrLoad { "GS-5, GS-6" } else { "GS-5" };
+            assert_eq!(without_timers(self.live.clone()), self.log_replay.1, "{invariant}");
+            return;
+        }
+        for id in GROUPS {
+            let mut described = self.coordinator.describe_streams_group(id).ok();
+            described.iter_mut().for_each(clear_unpersisted_state);
+            let committed = self.committed.1.get(id).map(|it| &it.description);
+            assert_eq!(described.as_ref(), committed, "GS-5: the committed view");
+            let epochs = self.coordinator.committed_topology_epochs(id);
+            assert_eq!(epochs, committed.map(|it| it.topology_epochs), "GS-5");
+        }
+    }
+
+    /// GS-13: after full compaction, only current members have assignment records.
+    fn check_member_records(&self) {
+        let latest: BTreeMap<_, _> = self.log.iter().map(|(key, value)| (key, value)).collect();
+        for (key, value) in latest.into_iter().filter(|(_, value)| value.is_some()) {
+            if let Ok(StreamsGroupRecord { group_id, value }) =
+                StreamsGroupRecord::decode(key, value.as_deref())
+                && let StreamsRecordValue::TargetAssignmentMember(id, _)
+                | StreamsRecordValue::CurrentMemberAssignment(id, _) = value
+            {
+                assert!(self.coordinator.has_streams_member(group_id, id), "GS-13: {id}");
+            }
+        }
+    }
+
+    /// GS-1: no client runs an active task that its member does not own. Removed members are
+    /// skipped, because their clients cannot know that they have to stop.
+    fn check_running_tasks(&self) {
+        for client in &self.clients {
+            if let Some(member) = self.member(client) {
+                let mut running = client.running.active.iter();
+                let is_held = running.all(|task| member.holds(TaskRole::Active, task));
+                assert!(is_held, "GS-1: {client:?} {member:?}");
+            }
+        }
+    }
+
+    fn advance(&mut self, ms: i64) {
+        let end_ms = self.now + ms;
+        while let Some(due) = self.coordinator.next_deadline().filter(|it| it.as_millis() <= end_ms)
+        {
+            self.now = self.now.max(due.as_millis());
+            self.call(CallKind::Other, GroupCoordinator::handle_timeout);
+        }
+        self.now = end_ms;
+    }
+
+    fn append(&mut self, result: Result<(), ErrorCode>) {
+        let Some(write) = self.in_flight.take() else { return };
+        let start = self.log.len();
+        if result.is_ok() {
+            let records = write.records().map(|(key, value)| (key.into(), value.map(Into::into)));
+            self.log.extend(records);
+            self.uncommitted_end_offsets.push(self.log.len());
+            replay(&mut self.log_replay, &self.log[start..]);
+        }
+        let kind = if result.is_ok() { CallKind::Other } else { CallKind::RollbackOrLoad };
+        let result = if self.fault == Fault::KeepsFailedWrite { Ok(()) } else { result };
+        self.call(kind, |it, env| it.appended(write.id(), result.map(|()| start as i64), env));
+    }
+
+    /// Commits the oldest appended write.
+    fn replicate(&mut self) {
+        if !self.uncommitted_end_offsets.is_empty() {
+            let end = self.uncommitted_end_offsets.remove(0);
+            replay(&mut self.committed, &self.log[self.high_watermark..end]);
+            self.high_watermark = end;
+            self.call(CallKind::Other, |it, env| it.committed(end as i64, env));
+        }
+    }
+
+    fn commit_all_writes(&mut self) {
+        while self.in_flight.is_some() || !self.uncommitted_end_offsets.is_empty() {
+            self.append(Ok(()));
+            self.replicate();
+        }
+    }
+
+    fn configure(&mut self) {
+        for (id, replicas) in GROUPS.into_iter().zip(self.standbys) {
+            let mut settings = StreamsSettings::default();
+            settings.standby_replicas = Some(replicas as i32);
+            self.coordinator.configure_streams(id, settings);
+        }
+    }
+
+    fn fail_over(&mut self, selector: u64) {
+        for (request, response) in self.execute(GroupCoordinator::close) {
+            self.deliver(request, &response);
+        }
+        assert!(self.open_requests.is_empty(), "one response to each request");
+        self.uncommitted_end_offsets.insert(0, self.high_watermark);
+        self.log.truncate(
+            self.uncommitted_end_offsets
+                [(selector >> 1) as usize % self.uncommitted_end_offsets.len()],
+        );
+        (self.uncommitted_end_offsets, self.high_watermark, self.in_flight) =
+            (Vec::new(), self.log.len(), None);
+        self.log_replay = (GroupCoordinator::new(self.config.clone()), Groups::new());
+        replay(&mut self.log_replay, &self.log);
+        self.committed = self.log_replay.clone();
+        let mut without_tombstones = replayed(&self.config, compacted(&self.log, selector, true));
+        assert_eq!(
+            groups(&mut without_tombstones),
+            self.log_replay.1,
+            "GS-5: a log without old tombstones"
+        );
+        let mut kept = compacted(&self.log, selector, false);
+        if self.fault == Fault::PartialLoad {
+            kept.truncate(kept.len() * 3 / 4);
+        }
+        self.coordinator = replayed(&self.config, kept);
+        self.configure();
+        self.live.clear();
+        self.call(CallKind::RollbackOrLoad, GroupCoordinator::loaded);
+        self.check_member_records();
+    }
+}
+
+fn replay((coordinator, replayed): &mut (GroupCoordinator, Groups), records: &[Record]) {
+    for (key, value) in records {
+        coordinator.replay(key, value.as_deref()).expect("the coordinator wrote it");
+    }
+    *replayed = groups(coordinator);
+}
