@@ -27,6 +27,14 @@ impl Driver {
         }
         let inspect = self.coordinator.inspect();
         let group = inspect.classic().find(|group| step["group_id"] == group.group_id)?;
+        let sender = group.members.iter().find(|member| step["member_id"] == member.member_id);
+        if step["op"] == "sync"
+            && step["protocol_name"].as_str().is_some_and(|name| Some(name) != group.protocol)
+            && sender
+                .is_some_and(|member| member.owes_sync && has_not_joined_since_load(member, steps))
+        {
+            return Some("sync_for_a_lost_generation");
+        }
         if group.protocol_type != Some("consumer") {
             return None;
         }
@@ -48,6 +56,15 @@ impl Driver {
         }
         is_revoking(member).then_some("static_member_restarts_while_revoking")
     }
+}
+
+/// Whether a static member was loaded from the log, and has sent no `JoinGroup` since.
+fn has_not_joined_since_load(member: &InspectedClassicMember<'_>, steps: &[Value]) -> bool {
+    let is_own_join = |step: &Value| {
+        step["op"] == "join" && step["group_instance_id"].as_str() == member.instance_id
+    };
+    let last = steps.iter().rfind(|step| step["op"] == "load" || is_own_join(step));
+    member.instance_id.is_some() && last.is_some_and(|step| step["op"] == "load")
 }
 
 /// Whether a member has joined with an owned partition that is not in its assignment.

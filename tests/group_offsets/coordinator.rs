@@ -173,6 +173,16 @@ fn offsets_expire_a_week_after_the_group_becomes_empty() {
 }
 
 #[test]
+fn a_simple_group_exists_until_its_offsets_expire() {
+    let mut shard = Shard::new();
+    assert_eq!(shard.commit("", -1), ErrorCode::None);
+    shard.advance(WEEK_MS - RETENTION_CHECK_MS);
+    assert_eq!((shard.groups(), shard.has_offset()), (1, true));
+    shard.advance(3 * RETENTION_CHECK_MS);
+    assert_eq!((shard.groups(), shard.has_offset()), (0, false));
+}
+
+#[test]
 fn a_simple_group_is_loaded_from_its_offsets_and_can_be_deleted() {
     let mut shard = Shard::new();
     assert_eq!(shard.commit("", -1), ErrorCode::None);

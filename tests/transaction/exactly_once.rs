@@ -33,7 +33,6 @@ fn transactions_are_atomic_under_any_failure() {
 
 #[test]
 fn injected_bugs_are_detected() {
-    std::panic::set_hook(Box::new(|_| {}));
     for bug in [
         Bug::LeaderlessPartitionIsTreatedAsDeleted,
         Bug::LateMarkersAreAccepted,

@@ -205,6 +205,40 @@ fn members_that_add_different_topics_to_one_regex_are_charged_for_its_matches() 
 }
 
 #[test]
+fn a_full_coordinator_reassigns_a_group_whose_temporary_topic_lists_are_small() {
+    let mut host = Host::new(GroupConfig::default().with_bytes_max(1_200_000));
+    let topics = names("t", 1_000);
+    for topic in &topics {
+        host.create_topic(topic, 1);
+    }
+    let expression = Some(TopicExpression { text: "t.*", compiles: true });
+    let heartbeat = |host: &mut Host, id: &str, member_epoch| {
+        let topics = [id];
+        let request = ConsumerHeartbeat { expression, member_epoch, ..join_heartbeat(id, &topics) };
+        assert_eq!(error_code(&host.consumer_heartbeat(&request)), NO_ERROR);
+    };
+    let target_partitions =
+        |host: &mut Host| host.group().members.iter().map(|it| it.target.len()).sum::<usize>();
+    for id in names("m", 10) {
+        heartbeat(&mut host, &id, 0);
+    }
+    host.resolve(GROUP, &[("t.*", &as_strs(&topics))]);
+    heartbeat(&mut host, "m-0", 0);
+
+    // New groups use the memory up to the limit, and longer offset metadata uses the reserve.
+    fill_to_memory_limit(&mut host);
+    let metadata = "m".repeat(4_000);
+    let long = [OffsetToCommit { metadata: &metadata, ..offset("a", 0) }];
+    let mut codes = (0..100).map(|group| host.commit_offsets(&group.to_string(), None, &long));
+    assert_eq!(codes.find(|&code| code != NO_ERROR), Some(POLICY_VIOLATION));
+
+    heartbeat(&mut host, "m-9", -1);
+    assert_eq!(target_partitions(&mut host), 900);
+    heartbeat(&mut host, "m-0", 0);
+    assert_eq!(target_partitions(&mut host), 1_000);
+}
+
+#[test]
 fn a_load_ignores_limits_and_loaded_groups_keep_working() {
     let mut host = Host::new(GroupConfig::default());
     for group in 0..100 {
