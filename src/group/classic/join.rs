@@ -156,7 +156,9 @@ impl ClassicGroupMut<'_> {
         join: &JoinGroup<'_>,
     ) -> Option<ClassicEvent> {
         if let Some(key) = join.instance_id.and_then(|it| self.group.members.find_instance(it)) {
-            return self.rejoin_static_member(key, id, request, join);
+            let event = self.rejoin_static_member(key, id, request, join);
+            debug_assert!(event.is_some(), "an indexed instance id belongs to a member");
+            return event;
         }
         if join.instance_id.is_some() || join.version < MEMBER_ID_REQUIRED_VERSION {
             return Some(self.add_member(&id, request, join));

@@ -303,7 +303,7 @@ impl OffsetStore {
 
     #[inline]
     pub(super) fn set_created(&mut self, group_key: u32, is_created: bool) {
-        let Some(group) = self.groups.get_mut(group_key) else { return };
+        let Some(group) = self.groups.occupied_mut(group_key) else { return };
         if group.is_created != is_created {
             group.is_created = is_created;
             group.references += 1;
