@@ -82,25 +82,25 @@ pub(crate) fn put_short_string(
     field: &'static str,
     out: &mut Vec<u8>,
 ) -> Result<(), TextTooLong> {
-    check_short_string(string.unwrap_or_default(), field)?;
+    check_string_len(string.unwrap_or_default(), field)?;
     put_string(string, out);
     Ok(())
 }
 
 /// The maximum length of a `STRING`, whose length prefix is an `INT16` (Java's `short`).
-pub(crate) const SHORT_STRING_MAX: usize = i16::MAX as usize;
+pub(crate) const MAX_STRING_LEN: usize = i16::MAX as usize;
 
 /// Checks that a string fits into a `STRING`.
 ///
 /// # Errors
 /// [`TextTooLong`].
 #[inline]
-pub(crate) const fn check_short_string(
+pub(crate) const fn check_string_len(
     string: &[u8],
     field: &'static str,
 ) -> Result<(), TextTooLong> {
     let bytes = string.len();
-    if bytes > SHORT_STRING_MAX { Err(TextTooLong { field, bytes }) } else { Ok(()) }
+    if bytes > MAX_STRING_LEN { Err(TextTooLong { field, bytes }) } else { Ok(()) }
 }
 
 /// `NULLABLE_BYTES`.

@@ -4,7 +4,7 @@ use thiserror::Error;
 
 use super::entry::{NO_EPOCH, NO_PRODUCER_ID};
 use super::request::{InitProducerId, TransactionError};
-use crate::codec::SHORT_STRING_MAX;
+use crate::codec::MAX_STRING_LEN;
 
 /// The config of a [`TransactionCoordinator`](super::TransactionCoordinator).
 ///
@@ -187,7 +187,7 @@ impl TransactionConfig {
         if request.transactional_id.is_empty() {
             return Err(TransactionError::NoId);
         }
-        if request.transactional_id.len() > SHORT_STRING_MAX {
+        if request.transactional_id.len() > MAX_STRING_LEN {
             return Err(TransactionError::IdTooLong { bytes: request.transactional_id.len() });
         }
         if enable_two_phase_commit && !self.two_phase_commit {

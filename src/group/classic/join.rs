@@ -12,7 +12,7 @@ use super::members::Awaiting;
 use super::protocols::Protocol;
 use super::request::{ClassicGroupError, JoinAnswer, JoinGroup};
 use super::sync::ClassicEvent;
-use crate::codec::SHORT_STRING_MAX;
+use crate::codec::MAX_STRING_LEN;
 use crate::error_code::ErrorCode;
 use crate::group::member_id::random_uuid;
 use crate::group::runtime::MemberKey;
@@ -61,7 +61,7 @@ impl ClassicConfig {
             Err(ClassicGroupError::NoGroupId)
         } else if !(min_ms..=max_ms).contains(&timeout_ms) {
             Err(ClassicGroupError::SessionTimeout { timeout_ms, min_ms, max_ms })
-        } else if bytes > SHORT_STRING_MAX {
+        } else if bytes > MAX_STRING_LEN {
             Err(ClassicGroupError::TextTooLong { bytes })
         } else {
             Ok(())

@@ -13,7 +13,7 @@ use super::group::{
 use super::reconcile::{MemberTarget, OwnedReport, find_owned, may_still_own, reconcile};
 use super::records::sorted_topics;
 use super::request::{ConsumerGroupError, ConsumerHeartbeat, ConsumerHeartbeatAnswer};
-use crate::codec::SHORT_STRING_MAX;
+use crate::codec::MAX_STRING_LEN;
 use crate::group::assignor::{
     Assignor, AssignorError, GroupAssignment, GroupSpec, MemberSpec, Subscriptions, TopicSpec,
 };
@@ -383,7 +383,7 @@ impl MemberMetadata {
             .chain([&*self.client_id, &*self.client_host])
             .chain(self.topics.iter().map(TopicName::as_str))
             .chain(protocols.map(|protocol| &*protocol.name))
-            .all(|string| string.len() <= SHORT_STRING_MAX)
+            .all(|string| string.len() <= MAX_STRING_LEN)
     }
 
     /// The metadata after this request; `None` if it is unchanged.

@@ -9,7 +9,7 @@ use super::group::{
     ClassicMetadata, Consumer, ConsumerGroup, ConsumerRecord, MemberMetadata, ResolvedRegex,
 };
 use super::reconcile::{CurrentAssignment, OwnedPartition};
-use crate::codec::SHORT_STRING_MAX;
+use crate::codec::MAX_STRING_LEN;
 use crate::group::classic::Protocol;
 use crate::group::modern::{Change, MemberState};
 use crate::group::name_order::compare_names;
@@ -64,7 +64,7 @@ impl<'a> Change<'a, Consumer> {
                 let metadata = value.as_ref().map(MemberMetadata::from_value).map(Box::new);
                 // The regex becomes the key of another record.
                 let regex = metadata.as_deref().and_then(MemberMetadata::regex);
-                if regex.is_some_and(|regex| regex.len() > SHORT_STRING_MAX) {
+                if regex.is_some_and(|regex| regex.len() > MAX_STRING_LEN) {
                     return Err(GroupRecordError::Length);
                 }
                 Self::Metadata(member_id, metadata)

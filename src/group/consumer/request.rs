@@ -4,7 +4,7 @@ use alloc::boxed::Box;
 use thiserror::Error;
 
 use super::reconcile::{CurrentAssignment, OwnedPartition, OwnedReport, find_owned};
-use crate::codec::SHORT_STRING_MAX;
+use crate::codec::MAX_STRING_LEN;
 use crate::error_code::ErrorCode;
 use crate::group::modern::{JOIN_EPOCH, LEAVE_EPOCH, ModernError, STATIC_LEAVE_EPOCH, is_blank};
 use crate::group::runtime::GroupLimit;
@@ -220,8 +220,7 @@ impl ConsumerHeartbeat<'_> {
             return error("MemberEpoch", "is invalid");
         }
         let expression = self.expression.map_or("", |expression| expression.text);
-        if [self.group_id, self.member_id, expression].iter().any(|it| it.len() > SHORT_STRING_MAX)
-        {
+        if [self.group_id, self.member_id, expression].iter().any(|it| it.len() > MAX_STRING_LEN) {
             return Err(ConsumerGroupError::Failed);
         }
         Ok(())

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use tracing::info;
 
 use super::consumer_protocol::{assignment_bytes, member_metadata, resolve_partitions};
-use crate::codec::check_short_string;
+use crate::codec::check_string_len;
 use crate::error_code::ErrorCode;
 use crate::group::classic::{
     ClassicGroup, ClassicGroupState, Downgrade, Member, rebalance_timeout,
@@ -177,7 +177,7 @@ fn convert_members(
     let mut claimed = Vec::new();
     let members = slots.into_iter().enumerate().map(|(index, (_, slot, member))| {
         // Only a corrupt log has a member id that does not fit into a key.
-        check_short_string(slot.id.as_bytes(), "member id").ok()?;
+        check_string_len(slot.id.as_bytes(), "member id").ok()?;
         let first = member.protocols.first().map(|protocol| &protocol.metadata);
         let subscription = Subscription::decode(member.metadata(protocol).or(first)?).ok()?;
         let classic = ClassicMetadata {

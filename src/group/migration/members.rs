@@ -5,7 +5,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::consumer_protocol::{assignment_bytes, member_metadata, resolve_partitions};
-use crate::codec::SHORT_STRING_MAX;
+use crate::codec::MAX_STRING_LEN;
 use crate::error_code::ErrorCode;
 use crate::group::classic::{
     ClassicGroup, ClassicGroupError, ClassicResponse, JoinAnswer, JoinGroup, LeaveAnswer,
@@ -44,7 +44,7 @@ impl ConsumerGroupMut<'_> {
     ) -> Result<JoinOutcome, ClassicGroupError> {
         let group = &*self.group;
         let bytes = join.member_id.len();
-        if bytes > SHORT_STRING_MAX {
+        if bytes > MAX_STRING_LEN {
             return Err(ClassicGroupError::TextTooLong { bytes });
         }
         if self.context.config.migration == MigrationPolicy::Disabled {

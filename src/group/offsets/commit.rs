@@ -8,7 +8,7 @@ use super::request::{
 };
 use super::store::{Key, OffsetStore, PENDING_OFFSET_BYTES};
 use super::view::{ClassicState, ClassicView, ConsumerView, ExpiryBase, GroupView, MemberView};
-use crate::codec::{Text, check_short_string};
+use crate::codec::{Text, check_string_len};
 use crate::error_code::ErrorCode;
 use crate::group::heap;
 use crate::group::runtime::{GroupWriteKind, Quota, Records, Usage, WriteFailure};
@@ -90,7 +90,7 @@ impl OffsetStore {
         if existing_key.is_none() {
             // A commit without records also creates the group, and `ListGroups` could not encode an
             // id that is too long.
-            check_short_string(group_id.as_bytes(), "group id")?;
+            check_string_len(group_id.as_bytes(), "group id")?;
         }
         let group_key = existing_key.unwrap_or_else(|| self.intern_group(group_id));
         self.set_created(group_key, true);

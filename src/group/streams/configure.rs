@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 use thiserror::Error;
 
 use super::request::{Status, StatusCode};
-use crate::codec::SHORT_STRING_MAX;
+use crate::codec::MAX_STRING_LEN;
 use crate::coordinator::java_hash;
 use crate::error_code::ErrorCode;
 use crate::group::heap::{self, HeapSize};
@@ -496,8 +496,7 @@ impl Topology {
         self.value.subtopologies.iter().all(|subtopology| {
             let configs = subtopology.internal_topics().flat_map(|topic| &topic.configs);
             let mut strings = configs.flat_map(|(key, value)| [key, value]);
-            subtopology.id.len() <= SHORT_STRING_MAX
-                && strings.all(|it| it.len() <= SHORT_STRING_MAX)
+            subtopology.id.len() <= MAX_STRING_LEN && strings.all(|it| it.len() <= MAX_STRING_LEN)
         })
     }
 }

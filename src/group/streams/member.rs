@@ -10,7 +10,7 @@ use super::configure::pairs_bytes;
 use super::group::{Streams, StreamsGroupMut};
 use super::request::{StreamsGroupError, StreamsHeartbeat, TaskOffset};
 use super::tasks::Task;
-use crate::codec::SHORT_STRING_MAX;
+use crate::codec::MAX_STRING_LEN;
 use crate::group::heap::{self, HeapSize};
 use crate::group::modern::{Change, Member, MetadataRecord, Requester};
 use crate::group::runtime::{MemberKey, Usage};
@@ -65,7 +65,7 @@ fn string_fields(metadata: &MemberMetadata) -> impl Iterator<Item = &String> {
 /// Whether Kafka can read the record. Kafka has the same string length limit in values as in keys.
 fn fits_record(metadata: &MemberMetadata) -> bool {
     let tags = metadata.client_tags.iter().flat_map(|(key, value)| [key, value]);
-    string_fields(metadata).chain(tags).all(|string| string.len() <= SHORT_STRING_MAX)
+    string_fields(metadata).chain(tags).all(|string| string.len() <= MAX_STRING_LEN)
 }
 
 /// Returns the member metadata after a request, or `None` if it is unchanged. Unchanged metadata
@@ -158,7 +158,7 @@ fn sort_offsets(
     let mut offsets = Vec::with_capacity(reported.len());
     for chunk in reported.chunk_by(|one, next| one.subtopology == next.subtopology) {
         let id = chunk.first().map_or("", |first| first.subtopology);
-        if id.len() > SHORT_STRING_MAX {
+        if id.len() > MAX_STRING_LEN {
             return Err(StreamsGroupError::Failed);
         }
         let id = Arc::<str>::from(id);

@@ -7,7 +7,7 @@ use thiserror::Error;
 use super::barrier::TopologyEpochs;
 use super::configure::TopologyError;
 use super::tasks::{TaskList, TaskReport, Tasks};
-use crate::codec::SHORT_STRING_MAX;
+use crate::codec::MAX_STRING_LEN;
 use crate::error_code::ErrorCode;
 use crate::group::modern::{JOIN_EPOCH, ModernError, STATIC_LEAVE_EPOCH, is_blank};
 use crate::group::runtime::GroupLimit;
@@ -175,7 +175,7 @@ impl<'a> StreamsHeartbeat<'a> {
         if !self.is_join() && self.topology.is_some() {
             return error("Topology", "can only be provided by a member that joins");
         }
-        if self.group_id.len().max(self.member_id.len()) > SHORT_STRING_MAX {
+        if self.group_id.len().max(self.member_id.len()) > MAX_STRING_LEN {
             return Err(StreamsGroupError::Failed);
         }
         Ok(())

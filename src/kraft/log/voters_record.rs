@@ -4,7 +4,7 @@ use super::record_error::{
     EncodeError, NO_TAGGED_FIELDS, RecordError, put_length, put_string, read_count, read_string,
     utf8, write_or_roll_back,
 };
-use crate::codec::{Malformed, Reader, SHORT_STRING_MAX};
+use crate::codec::{MAX_STRING_LEN, Malformed, Reader};
 use crate::kraft::voters::{
     BlankListenerName, Endpoint, Endpoints, InvalidVersionRange, ListenerName, ReplicaKey,
     SupportedVersions, VoterNode, VoterSet,
@@ -193,7 +193,7 @@ fn read_endpoints(
         })?;
         // Upper-casing can lengthen a name, and the voters must be encodable for a snapshot.
         let length = listener.as_str().len();
-        if length > SHORT_STRING_MAX {
+        if length > MAX_STRING_LEN {
             return Err(RecordError::StringTooLong { field: "name", length }.into());
         }
         Ok(Endpoint { listener, host: host.into(), port })

@@ -2,7 +2,7 @@
 //! request is for this replica and is valid, then whether the change can be made.
 
 use super::error::{ChangeError, UpgradeError};
-use crate::codec::SHORT_STRING_MAX;
+use crate::codec::MAX_STRING_LEN;
 use crate::kraft::leader::Upgrade;
 use crate::kraft::log::LogVoters;
 use crate::kraft::message::{AddVoter, RemoveVoter, UpdateVoter};
@@ -133,7 +133,7 @@ fn check_endpoints(endpoints: &Endpoints) -> Result<(), ChangeError> {
     let strings = endpoints.iter().flat_map(|it| [it.listener.as_str(), it.host.as_str()]);
     let lengths = strings.map(str::len);
     let (longest, total) = (lengths.clone().max().unwrap_or_default(), lengths.sum());
-    if longest > SHORT_STRING_MAX {
+    if longest > MAX_STRING_LEN {
         Err(ChangeError::EndpointTooLong { bytes: longest })
     } else if total > ENDPOINTS_BYTES_MAX {
         Err(ChangeError::EndpointTooLong { bytes: total })

@@ -1,8 +1,8 @@
 //! The types of fields, in Kafka's flexible encoding.
 
 use crate::codec::{
-    Element, Encoding, List, Malformed, Reader, SHORT_STRING_MAX, Text, TextTooLong,
-    check_short_string, put_compact_bytes, put_compact_count,
+    Element, Encoding, List, MAX_STRING_LEN, Malformed, Reader, Text, TextTooLong,
+    check_string_len, put_compact_bytes, put_compact_count,
 };
 use crate::log_directory::LogDirectoryId;
 use crate::topic::TopicId;
@@ -88,7 +88,7 @@ impl<'a> Field<'a> for &'a [u8] {
 impl<'a> Field<'a> for Option<Text<'a>> {
     fn decode(reader: &mut Reader<'a>, field: &'static str) -> Result<Self, Malformed> {
         match reader.compact_bytes(field)? {
-            Some(bytes) if bytes.len() > SHORT_STRING_MAX => Err(Malformed::InvalidLength {
+            Some(bytes) if bytes.len() > MAX_STRING_LEN => Err(Malformed::InvalidLength {
                 field,
                 length: bytes.len().try_into().unwrap_or(i64::MAX),
             }),
@@ -99,7 +99,7 @@ impl<'a> Field<'a> for Option<Text<'a>> {
     fn encode(&self, name: &'static str, out: &mut Vec<u8>) -> Result<(), TextTooLong> {
         let string = self.map(Text::to_str_lossy);
         let bytes = string.as_deref().map(str::as_bytes);
-        check_short_string(bytes.unwrap_or_default(), name)?;
+        check_string_len(bytes.unwrap_or_default(), name)?;
         put_compact_bytes(bytes, out);
         Ok(())
     }

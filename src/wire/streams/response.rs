@@ -7,9 +7,7 @@ use alloc::vec::Vec;
 use bytes::BytesMut;
 
 use super::StreamsApi;
-use crate::codec::{
-    Flexible, SHORT_STRING_MAX, put_compact_count, put_compact_string, put_uvarint,
-};
+use crate::codec::{Flexible, MAX_STRING_LEN, put_compact_count, put_compact_string, put_uvarint};
 use crate::error_code::ErrorCode;
 use crate::group::streams::{
     EndpointPartitions, StreamsGroupDescription, StreamsGroupError, StreamsHeartbeatResponse,
@@ -145,11 +143,11 @@ impl Writer {
 
     /// Writes a compact string.
     ///
-    /// Deviation: an error message that quotes the request is truncated to `SHORT_STRING_MAX`, the
+    /// Deviation: an error message that quotes the request is truncated to `MAX_STRING_LEN`, the
     /// longest string that clients accept. Kafka fails to encode such a response.
     fn string(&mut self, string: &str) -> &mut Self {
         let truncated =
-            (0..=string.len().min(SHORT_STRING_MAX)).rev().find_map(|end| string.get(..end));
+            (0..=string.len().min(MAX_STRING_LEN)).rev().find_map(|end| string.get(..end));
         put_compact_string(truncated, &mut self.out);
         self
     }
